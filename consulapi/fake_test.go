@@ -19,6 +19,7 @@ import (
 type fakeService struct {
 	err     error // returned by all methods
 	command *leasepb.Command
+	result  *leasepb.Result // of the command, if not nil
 	view    leasepb.LockView
 	read    api.LockRead
 	readErr error                     // returned by ReadLock
@@ -27,7 +28,10 @@ type fakeService struct {
 
 func (f *fakeService) ExecuteCommand(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
 	f.command = cmd
-	return &leasepb.Result{}, f.err
+	if f.result != nil {
+		return f.result, f.err
+	}
+	return &leasepb.Result{Lease: cmd.GetCreateLease().GetLease()}, f.err
 }
 
 func (f *fakeService) Keepalive(_ context.Context, ids []lease.ID) []lease.KeepaliveResult {

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"lockd/api"
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -130,11 +131,14 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request, _ string)
 	created.MadeBy = c.LeaseMaker()
 	session := newSessionID()
 	id := s.sessionLease(r, session)
-	_, err = s.execute(r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
+	made, err := s.execute(r, &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
 		Lease: id[:], Namespace: s.cfg.Namespace, New: created,
 	}}})
 	if err != nil {
 		return err
+	}
+	if lease.IDFromBytes(made.Lease) != id { // the first send was lost, and a repeat has another id
+		return api.ErrOutcomeUnknown
 	}
 	return replyJSON(w, map[string]string{"ID": session})
 }

@@ -3,6 +3,8 @@ package lease
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/lease/leasepb"
 )
 
@@ -44,28 +46,94 @@ func (cmd cancel) ownership(s *State) ownership {
 }
 
 func (cmd cancel) apply(s *State) *leasepb.Result {
-	s.closeRemoteNamespace(IDFromBytes(cmd.Lease), cmd.Lock.Namespace)
-	if s.cancelPending(cmd.Cancel) {
-		return &leasepb.Result{Cancelled: true}
+	k := newKeyWithLease(replayWhileHeld, cmd.Lease)
+	k.hash = attemptIDOf(cmd.Attempt).sessionKey()
+	switch known := s.keyRecord(k.homeHash, k.hash); {
+	case cmd.ForLockGroup || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER || cmd.Attempt.GetSendCount() == 0:
+	case known != nil && known.isNumbered() && known.replayRule == replayWhileHeld:
+		return cmd.cancelNumbered(s, *known)
+	case known == nil && s.scratch.command.Request != nil && s.format >= SessionFormat:
+		return cmd.cancelNumbered(s, k) // the acquire may still arrive
 	}
-	p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock))
-	if p == nil || !p.isWaiting() {
-		if cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
-			return &leasepb.Result{}
-		}
-		return s.releaseUndeliveredGrant(cmd.Cancel)
+	return cmd.cancelAttempt(s)
+}
+
+// cancelNumbered makes a numbered acquire void, whether it waits, was granted or has not arrived yet
+// (R27). The result has the grants that other groups must take back. It is Cancelled if the acquire
+// was never granted.
+func (cmd cancel) cancelNumbered(s *State, k keyRecord) *leasepb.Result {
+	if refusal := s.ownershipOf(k.homeHash).refusal(); refusal != nil {
+		return refusal
 	}
-	r := s.mustQueuedRequest(p.arrivalNumber)
-	i := r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt))
-	switch {
-	case i < 0 || r.attempts[i].sendCount > cmd.Attempt.GetSendCount():
+	if cmd.Attempt.SendCount < k.sendCount {
 		return &leasepb.Result{}
-	case len(r.attempts) > 1:
-		s.withdrawAttempt(r, i)
+	}
+	own := cancel{proto.CloneOf(cmd.Cancel)}
+	own.Lease = k.lease[:] // each send of a one-shot acquire names another lease
+	if k.isPending && !own.cancelWait(s) {
+		return &leasepb.Result{}
+	}
+	granted := convertAll(k.lockEntries, func(p *lockEntry) lockName { return p.lock })
+	if cmd.WasDirect {
+		granted = cmd.lockNames()
+	}
+	result := s.releaseUndeliveredGrant(own.Cancel, granted)
+	if result.Code != leasepb.Code_OK {
+		return result
+	}
+	k.sendCount = cmd.Attempt.SendCount
+	s.voidRequest(k)
+	result.Lease, result.Cancelled = own.Lease, len(granted) == 0
+	for _, name := range granted {
+		if !s.ownsNamespace(name.namespace) {
+			result.Grants = append(result.Grants, &leasepb.Grant{Namespace: name.namespace, Lock: name.lock, Lease: own.Lease})
+		}
+	}
+	return result
+}
+
+// cancelAttempt cancels an attempt at the locks that the command names.
+func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
+	s.closeRemoteNamespace(IDFromBytes(cmd.Lease), cmd.Lock.Namespace)
+	if cmd.cancelWait(s) {
 		return &leasepb.Result{Cancelled: true}
 	}
-	s.endRequest(r, cancelReasonText(cmd.Reason), leasepb.Code_LOCK_HELD)
-	return &leasepb.Result{Cancelled: true}
+	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
+		return &leasepb.Result{}
+	}
+	return s.releaseUndeliveredGrant(cmd.Cancel, cmd.lockNames())
+}
+
+func (cmd cancel) lockNames() []lockName {
+	return convertAll(append([]string{cmd.Lock.Lock}, cmd.OtherLocks...), func(lock string) lockName { return lockName{namespace: cmd.Lock.Namespace, lock: lock} })
+}
+
+// cancelWait ends the attempt if it waits, and reports whether it did.
+func (cmd cancel) cancelWait(s *State) bool {
+	if s.cancelPending(cmd.Cancel) {
+		return true
+	}
+	names := cmd.lockNames()
+	if s.format < SessionFormat {
+		names = names[:1]
+	}
+	for _, name := range names {
+		p := s.lockEntry(IDFromBytes(cmd.Lease), name)
+		if p == nil || !p.isWaiting() {
+			continue
+		}
+		r := s.mustQueuedRequest(p.arrivalNumber)
+		switch i := r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)); {
+		case i < 0 || r.attempts[i].sendCount > cmd.Attempt.GetSendCount():
+			continue
+		case len(r.attempts) > 1:
+			s.withdrawAttempt(r, i)
+		default:
+			s.endRequest(r, cancelReasonText(cmd.Reason), leasepb.Code_LOCK_HELD)
+		}
+		return true
+	}
+	return false
 }
 
 func cancelReasonText(r leasepb.CancelReason) string {
@@ -116,10 +184,15 @@ func (s *State) cancelPending(cmd *leasepb.Cancel) bool {
 
 // rememberedRecipients returns the attempts that a new holder records.
 func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
-	if len(of.distinctKeys()) > 0 {
+	if slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey) {
 		return nil
 	}
-	return of
+	return convertAll(of, trackedAttempt.asRecipient)
+}
+
+// asRecipient leaves out the key, whose record the holder would keep in memory.
+func (w trackedAttempt) asRecipient() trackedAttempt {
+	return trackedAttempt{attemptID: w.attemptID, sendCount: w.sendCount}
 }
 
 // clearRecipients keeps a lock held if its recipients are cancelled, because another
@@ -132,12 +205,14 @@ func (s *State) clearRecipients(p *lockEntry) {
 
 // noteRepeatedGrant updates the recipients of a holder with which an acquire is answered
 // again. If the acquire is a later send of a recipient, it replaces the earlier one.
-// Otherwise another request now relies on the lock.
+// Another numbered request becomes a further recipient, as long as there is room.
 func (s *State) noteRepeatedGrant(p *lockEntry, a *acquireContext) {
 	w := a.trackedAttempt()
 	i := p.recipients.indexOfAttempt(w.attemptID)
 	switch {
-	case i < 0 || w.keyHash != nil:
+	case i < 0 && w.keyHash != nil && !w.hasIdempotencyKey() && len(p.recipients) > 0 && len(p.recipients) < maxAttemptsPerRequest:
+		s.setRecipients(p, append(slices.Clip(p.recipients), w.asRecipient()))
+	case i < 0 || w.hasIdempotencyKey():
 		s.clearRecipients(p)
 	case p.recipients[i].sendCount < w.sendCount:
 		later := append(trackedAttempts(nil), p.recipients...)
@@ -158,11 +233,8 @@ func (s *State) setRecipients(p *lockEntry, to trackedAttempts) {
 // cancelled: no client knows of the grant. While a transaction of the lease has an intent
 // on one of the locks, the cancellation is refused, because the transaction may rely on
 // the holder (R4, R10).
-func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel) *leasepb.Result {
-	id, names := IDFromBytes(cmd.Lease), []lockName{lockNameOf(cmd.Lock)}
-	for _, other := range cmd.OtherLocks {
-		names = append(names, lockName{namespace: cmd.Lock.Namespace, lock: other})
-	}
+func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *leasepb.Result {
+	id := IDFromBytes(cmd.Lease)
 	for _, name := range names {
 		p := s.lockEntry(id, name)
 		if l := s.lockRecord(name); l != nil && l.intent != nil && l.intent.lease == id && (cmd.ForLockGroup || p != nil) {
@@ -204,6 +276,10 @@ func UndoGrant(r *leasepb.Result, isOneShot bool, atUnixMillis int64) (undo []*l
 		return []*leasepb.Command{{AtUnixMs: atUnixMillis, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: r.Lease}}}}
 	}
 	for _, g := range r.Grants {
+		if i := slices.IndexFunc(undo, func(c *leasepb.Command) bool { return c.GetCancel().Lock.Namespace == g.Namespace }); i >= 0 {
+			undo[i].GetCancel().OtherLocks = append(undo[i].GetCancel().OtherLocks, g.Lock)
+			continue
+		}
 		undo = append(undo, &leasepb.Command{AtUnixMs: atUnixMillis, Op: &leasepb.Command_Cancel{Cancel: &leasepb.Cancel{
 			Lease: r.Lease, Lock: &leasepb.LockRef{Namespace: g.Namespace, Lock: g.Lock}, ForLockGroup: true,
 			Attempt: r.Attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,

@@ -35,7 +35,12 @@ type trackedAttempt struct {
 	// earlier send must not wait on, or it would be granted a lock that no client uses.
 	sendCount  uint64
 	waitMillis int64
-	keyHash    *KeyHash // of the request's idempotency key, or nil
+	keyHash    *KeyHash // under which the outcome is remembered, or nil
+}
+
+// hasIdempotencyKey reports whether the key is the client's, who can ask for the grant again.
+func (w trackedAttempt) hasIdempotencyKey() bool {
+	return w.keyHash != nil && *w.keyHash != w.attemptID.sessionKey()
 }
 
 // trackedAttempts are the attempts that wait for the same locks, in order of arrival. The
@@ -381,12 +386,12 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 // answerWithGrant answers attempts that waited. The answer has the fields that they have in common.
 func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer AttemptResult) {
 	for _, k := range attempts.distinctKeys() {
-		s.finishKey(l.id, k, answer.grantedEntries)
+		s.finishKey(l.id, k, answer.grantedEntries, answer.isRepeated)
 	}
 	answer.Lease, answer.lease = l.id, l
 	for i := range attempts {
 		w, a := &attempts[i], answer
-		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.keyHash != nil
+		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.hasIdempotencyKey()
 		a.isRepeated = a.isRepeated || s.isKeyReused(l.id, w)
 		s.addAttemptResult(a)
 	}

@@ -94,6 +94,12 @@ func writeFormat(t *testing.T) {
 		"acquire other/f1 l4",
 		"end l4 forced reason=dead",
 		"release jobs/z e",
+		// Numbered requests: heard, granted, granted again, waiting and void.
+		"create n1 numbered attempt=9/1 try=1",
+		"acquire jobs/n n1 numbered attempt=9/2 try=1 heard=1",
+		"acquire jobs/n n1 numbered attempt=9/3 try=1",
+		"acquire jobs/n n2 oneshot wait=9s numbered attempt=9/4 try=2",
+		"cancel jobs/n n3 reason=client numbered attempt=9/5 try=1",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.

@@ -228,7 +228,7 @@ func (e *endedLease) endCause() endCause {
 // reportFullyReleased reports that an ended lease has no locks left in any group.
 func (s *State) reportFullyReleased(e *endedLease) {
 	if e.keyHash != nil {
-		s.finishKey(e.id, *e.keyHash, e.releasedEntries)
+		s.finishKey(e.id, *e.keyHash, e.releasedEntries, false)
 	}
 	r := resultReleased(e.releasedEntries)
 	r.HasIdempotencyKey = e.keyHash != nil

@@ -103,7 +103,7 @@ func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 		return false
 	}
 	i, found := slices.BinarySearchFunc(l.remoteNamespaces, cmd.Locks[0].Namespace, compareRemoteNamespace)
-	if !found {
+	if !found || s.keyRecord(l.id.HomeHash(), attemptIDOf(cmd.Attempt).sessionKey()) != nil { // it was sent again or cancelled (R27)
 		return false
 	}
 	for t := range s.pendingTransactionsOf(l) {

@@ -66,7 +66,7 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 		}
 		resize := pick("", " resize")
 		delay := pick("", " delay=0s", " delay=1m")
-		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)))
+		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)), fmt.Sprintf(" numbered attempt=2/%d try=%d heard=%d", r.IntN(6), r.IntN(4), r.IntN(12)))
 		switch r.IntN(18) {
 		case 0:
 			line = "create " + local + delay

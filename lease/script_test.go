@@ -54,7 +54,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // A LOCK is namespace/name, followed by :shared or :permit:2/5 for these modes. Every
 // command takes key=, body= and term=, the term of the command: the entry has term 1, and
 // so have the leader's commands by default. A lease gets its home (ns=) where a file
-// first names it.
+// first names it. With the word numbered, the attempt of a command is its number in a session, and
+// heard=NUMBER reports an earlier one.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -592,6 +593,13 @@ func (s *script) build(c call) *leasepb.Command {
 		body := hashText(c.option("body", c.verb))
 		cmd.Key = &leasepb.IdempotencyKey{Hash: hash[:], BodyHash: body[:]}
 	}
+	if c.has("numbered") {
+		cmd.Request = c.attempt()
+		s.keys[attemptIDOf(cmd.Request).sessionKey()] = c.option("attempt", "")
+	}
+	if id := c.number("heard", 0); id != 0 {
+		cmd.Heard = []*leasepb.HeardRequest{{Id: id, HomeHash: HashNamespace(c.option("ns", "jobs"))}}
+	}
 	leader := c.number("term", 1)
 	switch c.verb {
 	case "create":
@@ -642,7 +650,7 @@ func (s *script) build(c call) *leasepb.Command {
 		}
 		cmd.Op = &leasepb.Command_Cancel{Cancel: &leasepb.Cancel{
 			Lease: id[:], Lock: parseLock(s.t, c.arg(0)).lock.lockRefMessage(), Attempt: c.attempt(), Reason: reason,
-			ForLockGroup: c.number("hold", 0) == 1, OtherLocks: strings.Fields(strings.ReplaceAll(c.option("others", ""), ",", " ")),
+			WasDirect: c.number("direct", 0) == 1, ForLockGroup: c.number("hold", 0) == 1, OtherLocks: strings.Fields(strings.ReplaceAll(c.option("others", ""), ",", " ")),
 		}}
 	case "end":
 		id := s.lease(c)
@@ -835,7 +843,7 @@ func parseCall(t *testing.T, line string) call {
 	c := call{t: t, verb: words[0], options: make(map[string]string)}
 	for _, word := range words[1:] {
 		name, value, isOption := strings.Cut(word, "=")
-		if isOption || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "damaged", "stays"}, word) {
+		if isOption || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "damaged", "stays", "numbered"}, word) {
 			c.options[name] = value
 		} else {
 			c.args = append(c.args, word)

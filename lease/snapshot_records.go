@@ -379,7 +379,12 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.homeHash)
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.lease[:])
-	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished)
+	isNumbered := k.isNumbered()
+	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated)
+	if isNumbered {
+		codeNumber(c, &k.sendCount)
+		codeNumber(c, &k.waitMillis)
+	}
 	codeNumber(c, &k.index)
 	codeList(c, &k.notHeldLocks, (*lockName).code)
 	codeTexts(c, &k.remoteNamespaces)

@@ -194,6 +194,11 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 	if cmd.Key != nil {
 		return s.applyWithKey(cmd.Key, op.(keyedOperation))
 	}
+	if keyed, ok := op.(keyedOperation); ok && cmd.Request != nil && s.format >= SessionFormat {
+		result := s.applyNumbered(cmd, keyed)
+		result.HasIdempotencyKey = false
+		return result
+	}
 	return op.apply(s)
 }
 
@@ -224,7 +229,7 @@ type Stats struct {
 	LockHolders     int   // leases that hold a lock, summed over the locks
 	Waiters         int   // entries in queues
 	LockDelays      int   // that run now
-	IdempotencyKeys int   // remembered or pending
+	IdempotencyKeys int   // remembered or pending, with those of numbered requests
 	Bytes           int64 // memory of the records, for which a group has a greatest size
 	// Transactions are those of leases with their home here, EndedLeases are not yet
 	// acknowledged by all groups, and Intents are locks reserved here.

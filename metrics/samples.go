@@ -126,7 +126,7 @@ func groupMetrics() []sampledMetric[GroupSample] {
 		metric(gauge, leads, "lockd_leases", "Live leases of the group; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Leases) }),
 		metric(gauge, leads, "lockd_waiters", "Requests in queues of the group's locks; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Waiters) }),
 		metric(gauge, leads, "lockd_oldest_wait_seconds", "Age of the oldest request in the queues of the group's locks, 0 if there is none; reported by the node of its leader only.", func(s *GroupSample) float64 { return s.State.OldestWait.Seconds() }),
-		metric(gauge, leads, "lockd_idempotency_keys", "Idempotency keys that the group remembers; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.IdempotencyKeys) }),
+		metric(gauge, leads, "lockd_idempotency_keys", "Requests whose outcome the group remembers, under an Idempotency-Key or a number; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.IdempotencyKeys) }),
 		metric(gauge, leads, "lockd_group_state_bytes", "Memory of the group's leases, locks and waiting requests, which --max-group-bytes limits; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Bytes) }),
 		metric(gauge, leads, "lockd_fencing_token", "The group's last fencing token; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.LastToken) }),
 		metric(counter, nil, "lockd_grants_total", "Locks granted, each with a new fencing token, while this node led.", func(s *GroupSample) float64 { return float64(s.State.GrantCount) }),

@@ -15,8 +15,7 @@ import (
 )
 
 // Router sends the requests of this node's clients to the leaders of the groups. It repeats
-// a request only if that is safe: the request was certainly not done, or has the same
-// effect when it is done twice (R20). Its methods may be called from any goroutine.
+// a request whose answer was lost (R27). Its methods may be called from any goroutine.
 type Router struct {
 	core       *Core
 	stopping   chan struct{} // closed when waiting requests must end

@@ -66,7 +66,7 @@ func newWorld(t *testing.T, script ...step) *world {
 		Requests:   routing.Config{Self: here, Boot: selfBoot, Now: func() time.Duration { return time.Since(began) }, AfterFunc: afterFunc, WallClock: time.Now, RandomSource: crand.Reader},
 		DataGroups: datagroup.Config{ElectionTimeout: election},
 	})
-	core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", RingEpoch: 1, LongestTTL: time.Hour, Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})})
+	core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", ClusterFormat: lease.Format, RingEpoch: 1, LongestTTL: time.Hour, Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})})
 	core.Peers, core.LocalReplica = w, func(consensus.GroupID) routing.GroupClient { return w }
 	w.router = newRouter(core)
 	w.leads(there, 5)
@@ -106,7 +106,7 @@ func (w *world) ask(to consensus.NodeID, term uint64, command []byte, done func(
 			done(nil, st.err)
 			return
 		}
-		done(&leasepb.Result{Code: st.code, Lease: cmd.GetAcquire().GetLease()}, nil)
+		done(&leasepb.Result{Code: st.code, Lease: cmd.GetAcquire().GetLease(), Cancelled: cmd.GetCancel() != nil}, nil)
 	}
 	switch {
 	case st.silent:
@@ -291,8 +291,8 @@ func TestOverloadedIsUnavailableAtOnce(t *testing.T) {
 	w.expect(asked{to: there, term: 5})
 }
 
-// If the outcome of a one-shot acquire is unknown, the leader of a later term gets the
-// acquire with the lease that may exist.
+// If the outcome of a one-shot acquire is unknown, the next leader gets it under the same
+// number, and finds the lease if there is one.
 func TestRepeatedOneShotJoinsTheExistingRequest(t *testing.T) {
 	for name, unknown := range map[string]error{
 		"outcome unknown": consensus.ErrOutcomeUnknown, "link lost": consensus.ErrLinkLost, "queued": routing.ErrLeaderChanged,
@@ -305,7 +305,7 @@ func TestRepeatedOneShotJoinsTheExistingRequest(t *testing.T) {
 			}
 			w.expect(asked{to: there, term: 5}, asked{to: here, term: 6})
 			first, second := w.asked[0].cmd.GetAcquire(), w.asked[1].cmd.GetAcquire()
-			if lease.IDFromBytes(first.Lease) != lease.IDFromBytes(second.Lease) || second.OneShot != nil {
+			if w.noLeaseMadeTwice(); !proto.Equal(w.asked[1].cmd.Request, second.Attempt) || second.OneShot == nil {
 				t.Errorf("asked for %v, then for %v", first, second)
 			}
 			if first.Attempt.Id != second.Attempt.Id || first.Attempt.SendCount >= second.Attempt.SendCount {
@@ -315,37 +315,7 @@ func TestRepeatedOneShotJoinsTheExistingRequest(t *testing.T) {
 	}
 }
 
-func TestRepeatedOneShotGetsANewIDIfTheOldOneIsGone(t *testing.T) {
-	w := newWorld(t)
-	w.script = []step{{err: consensus.ErrOutcomeUnknown, then: func() { w.leads(here, 6) }}, {code: leasepb.Code_LEASE_NOT_FOUND}, {}}
-	r, err := w.do(oneShot("jobs", "l", time.Minute, 0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	third := w.asked[2].cmd.GetAcquire()
-	if lease.IDFromBytes(third.Lease) == lease.IDFromBytes(w.asked[0].cmd.GetAcquire().Lease) || third.OneShot == nil || lease.IDFromBytes(r.Lease) != lease.IDFromBytes(third.Lease) {
-		t.Errorf("the third attempt was %v", third)
-	}
-}
-
-// If only the connection to the leader was lost, the same leader may still apply the first
-// acquire. The router ends its lease before it tries again.
-func TestOneShotAfterALostLinkIsEndedFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, step{err: consensus.ErrLinkLost}, step{err: consensus.ErrUnreachable}, step{code: leasepb.Code_LEASE_NOT_FOUND}, step{})
-		if _, err := w.do(oneShot("jobs", "l", time.Minute, 0)); err != nil {
-			t.Fatal(err)
-		}
-		lost := w.asked[0].cmd.GetAcquire().Lease
-		if end := w.asked[2].cmd.GetEndLease(); end == nil || lease.IDFromBytes(end.Lease) != lease.IDFromBytes(lost) || w.asked[2].term != 5 {
-			t.Errorf("then sent %v", w.asked[2])
-		}
-		if again := w.asked[3].cmd.GetAcquire(); again == nil || again.OneShot == nil || lease.IDFromBytes(again.Lease) == lease.IDFromBytes(lost) {
-			t.Errorf("then sent %v", again)
-		}
-	})
-}
-
+// R27: every command is sent again after a lost answer, under its key or its number.
 func TestUnknownOutcomes(t *testing.T) {
 	id := leaseID(1)
 	ref := func(token uint64) *leasepb.Command {
@@ -361,65 +331,29 @@ func TestUnknownOutcomes(t *testing.T) {
 	create := &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
 		Lease: id[:], Namespace: "jobs", New: &leasepb.NewLease{TtlMs: 1000}}}}
 	all := &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{Lease: id[:], Multi: true, Namespace: "jobs"}}}
-	for name, tc := range map[string]struct {
-		cmd       *leasepb.Command
-		triedMore bool
-	}{
-		"acquire with a lease":            {withLease(0), true},
-		"acquire with a key":              {keyed(oneShot("jobs", "l", time.Minute, 0)), true},
-		"create a lease":                  {create, true},
-		"end a lease":                     {&leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}, true},
-		"release with a token":            {ref(7), true},
-		"release with a key":              {keyed(ref(0)), true},
-		"release without a token":         {ref(0), false},
-		"release of all that a lease has": {all, false},
-		"force-release with a token":      {force(7), true},
-		"force-release without a token":   {force(0), false},
+	for name, cmd := range map[string]*leasepb.Command{
+		"acquire with a lease":            withLease(0),
+		"acquire with a key":              keyed(oneShot("jobs", "l", time.Minute, 0)),
+		"create a lease":                  create,
+		"end a lease":                     {Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}},
+		"release with a token":            ref(7),
+		"release with a key":              keyed(ref(0)),
+		"release without a token":         ref(0),
+		"release of all that a lease has": all,
+		"force-release with a token":      force(7),
+		"force-release without a token":   force(0),
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.script = []step{{err: consensus.ErrOutcomeUnknown, then: func() { w.leads(here, 6) }}, {}}
-			_, err := w.do(tc.cmd)
-			if tc.triedMore && (err != nil || len(w.asked) != 2) {
-				t.Errorf("%v after %d attempts: it is safe to repeat", err, len(w.asked))
+			if _, err := w.do(cmd); errors.Is(err, api.ErrOutcomeUnknown) || len(w.asked) != 2 {
+				t.Fatalf("%v after %d sends", err, len(w.asked))
 			}
-			if !tc.triedMore && (!errors.Is(err, api.ErrOutcomeUnknown) || len(w.asked) != 1) {
-				t.Errorf("%v after %d attempts: it is not safe to repeat", err, len(w.asked))
+			first, again := w.asked[0].cmd, w.asked[1].cmd
+			if first.Request == nil || !proto.Equal(first.Key, again.Key) || first.Request.GetId() != again.Request.GetId() {
+				t.Errorf("sent %v, then %v", first, again)
 			}
 			w.noLeaseMadeTwice()
-		})
-	}
-}
-
-// If an earlier attempt may have ended a lease or a lock, its absence is no reason to
-// refuse the request.
-func TestEndThatMayHaveBeenDoneIsNotRefused(t *testing.T) {
-	id := leaseID(1)
-	end := &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}
-	rel := release(&leasepb.Grant{Namespace: "jobs", Lock: "l", Lease: id[:], Token: 7})
-	for name, tc := range map[string]struct {
-		cmd  *leasepb.Command
-		code leasepb.Code
-	}{
-		"end": {end, leasepb.Code_LEASE_NOT_FOUND}, "release of a one-shot": {rel, leasepb.Code_LEASE_NOT_FOUND}, "release": {rel, leasepb.Code_NOT_HOLDER},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.script = []step{{err: consensus.ErrOutcomeUnknown, then: func() { w.leads(here, 6) }}, {code: tc.code}}
-			tc.cmd.Key = &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
-			if _, err := w.do(tc.cmd); err == nil || errors.Is(err, api.ErrOutcomeUnknown) {
-				t.Errorf("with a key, whose result would be replayed: %v", err)
-			}
-			tc.cmd.Key = nil
-			w = newWorld(t)
-			w.script = []step{{err: consensus.ErrOutcomeUnknown, then: func() { w.leads(here, 6) }}, {code: tc.code}}
-			if _, err := w.do(tc.cmd); !errors.Is(err, api.ErrOutcomeUnknown) {
-				t.Errorf("after an attempt whose outcome is unknown: %v", err)
-			}
-			w = newWorld(t, step{code: tc.code})
-			if _, err := w.do(tc.cmd); err == nil || errors.Is(err, api.ErrOutcomeUnknown) {
-				t.Errorf("at the first attempt: %v", err)
-			}
 		})
 	}
 }
@@ -443,8 +377,8 @@ func (w *world) noLeaseMadeTwice() {
 	}
 }
 
-// After any sequence of failures, a router has created no lease id twice, has sent no
-// attempt twice with the same number and no attempt with two leases, and answers in time.
+// After any sequence of failures, a router has created no lease id twice, has counted the
+// sends of one request, and answers in time.
 func TestRandomFailures(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 2))
@@ -481,8 +415,7 @@ func TestRandomFailures(t *testing.T) {
 				if acquire == nil {
 					continue
 				}
-				again, same := last != nil && lease.IDFromBytes(acquire.Lease) == lease.IDFromBytes(last.Lease), last != nil && acquire.Attempt.Id == last.Attempt.Id
-				if again != same || again && acquire.Attempt.SendCount <= last.Attempt.SendCount {
+				if last != nil && (acquire.Attempt.Id != last.Attempt.Id || acquire.Attempt.SendCount <= last.Attempt.SendCount) {
 					t.Errorf("seed %d: %v was sent after %v", seed, acquire, last)
 				}
 				last = acquire
@@ -540,24 +473,18 @@ func TestWaitWithoutALeaderIsRefusedSoon(t *testing.T) {
 
 // If the client disconnects, its queue entries and one-shot leases are removed.
 func TestRequestOfADisconnectedClientIsCancelled(t *testing.T) {
-	for name, tc := range map[string]struct {
-		cmd  *leasepb.Command
-		kind func(*leasepb.Command) bool
-	}{
-		"a one-shot lease is ended":  {oneShot("jobs", "l", time.Minute, time.Minute), func(c *leasepb.Command) bool { return c.GetEndLease() != nil }},
-		"a queue entry is cancelled": {withLease(time.Minute), func(c *leasepb.Command) bool { return c.GetCancel() != nil }},
-	} {
+	for name, cmd := range map[string]*leasepb.Command{"one-shot": oneShot("jobs", "l", time.Minute, time.Minute), "with a lease": withLease(time.Minute)} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
 				w.script = []step{{silent: true}, {err: notLeader(0, 5), then: func() { w.leads(here, 6) }}, {}}
 				ctx, cancel := context.WithCancel(context.Background())
 				time.AfterFunc(time.Second, cancel)
-				_, err := w.router.ExecuteCommand(ctx, tc.cmd)
+				_, err := w.router.ExecuteCommand(ctx, cmd)
 				if !errors.Is(err, context.Canceled) && !errors.Is(err, api.ErrOutcomeUnknown) {
 					t.Errorf("%v", err)
 				}
-				if len(w.asked) != 3 || !tc.kind(w.asked[2].cmd) || w.asked[2].to != here {
+				if len(w.asked) != 3 || w.asked[2].cmd.GetCancel() == nil || w.asked[2].to != here {
 					t.Errorf("asked %v", w.asked)
 				}
 			})
@@ -607,11 +534,11 @@ func TestCancelGoesToTheGroupThatWasAsked(t *testing.T) {
 			}
 			return to
 		}
-		r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", RingEpoch: 2, Ring: ring(1)})
+		r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", ClusterFormat: lease.Format, RingEpoch: 2, Ring: ring(1)})
 		ctx, leave := context.WithCancel(t.Context())
 		go func() {
 			time.Sleep(time.Second)
-			r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", RingEpoch: 3, Ring: ring(2)})
+			r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", ClusterFormat: lease.Format, RingEpoch: 3, Ring: ring(2)})
 			leave()
 		}()
 		if _, err := r.ExecuteCommand(ctx, withLease(time.Minute)); err == nil {
@@ -655,7 +582,7 @@ func TestLeaderElsewhereIsFound(t *testing.T) {
 		const third consensus.NodeID = 3
 		w := newWorld(t, step{err: consensus.ErrUnreachable}, step{err: &consensus.NotLeaderError{Group: 1, Leader: there, Term: 9}}, step{}, step{})
 		r := w.router
-		r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", RingEpoch: 2, Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}}), DataGroups: []*shardpb.Group{
+		r.core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", ClusterFormat: lease.Format, RingEpoch: 2, Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}}), DataGroups: []*shardpb.Group{
 			{Group: 1, Replicas: []uint64{uint64(here), uint64(there), uint64(third)}},
 		}})
 		r.core.LocalReplica = func(consensus.GroupID) routing.GroupClient { return nil }
@@ -704,7 +631,7 @@ func TestWaitsEndWhenTheNodeStops(t *testing.T) {
 		if err != routing.ErrStopping {
 			t.Errorf("%v", err)
 		}
-		if len(w.asked) != 2 || w.asked[1].cmd.GetEndLease() == nil {
+		if len(w.asked) != 2 || w.asked[1].cmd.GetCancel() == nil {
 			t.Errorf("asked %v", w.asked)
 		}
 	})
@@ -786,21 +713,18 @@ func TestBlockingLocks(t *testing.T) {
 	}
 }
 
-// If the first attempt of a one-shot acquire may have been granted, the acquire is refused
-// only after its lease has ended.
+// If a part of a grant has ended before its client was told, the rest is taken back.
 func TestRefusalEndsWhatAnEarlierAttemptMayHold(t *testing.T) {
 	w := newWorld(t)
 	w.script = []step{
 		{err: routing.ErrLeaderChanged, then: func() { w.leads(there, 6) }},
-		{code: leasepb.Code_LOCK_HELD},
+		{code: leasepb.Code_NOT_HOLDER},
 		{code: leasepb.Code_OK},
 	}
-	_, err := w.do(oneShot("jobs", "l", time.Minute, time.Minute))
-	var held *lease.LockHeldError
-	if !errors.As(err, &held) {
+	if _, err := w.do(oneShot("jobs", "l", time.Minute, time.Minute)); !errors.Is(err, api.ErrOutcomeUnknown) {
 		t.Errorf("answered %v", err)
 	}
-	if len(w.asked) != 3 || w.asked[2].cmd.GetEndLease() == nil {
+	if len(w.asked) != 3 || w.asked[2].cmd.GetCancel() == nil {
 		t.Errorf("asked %v", w.asked)
 	}
 }

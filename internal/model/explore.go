@@ -1,7 +1,8 @@
 // Package model explores small models of lockd's protocols. It visits every state that a
 // model can reach, in breadth-first order, and reports the first bad state with a
 // shortest sequence of steps to it. The models are in packages of their own: twopc for
-// two-phase commit, and moves for ranges that move between groups.
+// two-phase commit, moves for ranges that move between groups, checkpoints for the remaining
+// time of a lease, and sessions for requests that are sent again.
 package model
 
 import (

@@ -453,6 +453,10 @@ func (n *simulatedNode) Call(to consensus.NodeID, payload []byte, done func([]by
 	r := &remoteCall{callNumber: w.sim.taskCount, connection: c, onAnswer: done}
 	c.remoteCalls = slices.DeleteFunc(c.remoteCalls, func(r *remoteCall) bool { return r.senderFinished && r.receiverFinished })
 	c.remoteCalls = append(c.remoteCalls, r)
+	if w.sim.randomChance(w.linkBetween(n, peer).duplicateRate) {
+		w.delayCall(r, payload)
+		return func() {}
+	}
 	c.requestPipe.sendInOrder(func() {
 		if c.toBoot == peer.bootID && !r.receiverFinished && !c.closedForReceiver {
 			peer.serveRemoteCall(r, payload)
@@ -464,6 +468,21 @@ func (n *simulatedNode) Call(to consensus.NodeID, payload []byte, done func([]by
 			c.requestPipe.sendInOrder(func() { r.abandonCall(false) })
 		}
 	}
+}
+
+// delayCall treats a request as if it had a connection of its own that breaks: the sender gets no answer,
+// and the request arrives before or after its repeat (R27).
+func (w *simulatedNetwork) delayCall(r *remoteCall, payload []byte) {
+	s, c := w.sim, r.connection
+	s.eventCounts["requests that arrive after their connection broke"]++
+	r.senderFinished = true
+	s.scheduleEvent(c.from, s.randomDuration(0, 200*time.Millisecond), func() { r.onAnswer(nil, consensus.ErrLinkLost) })
+	s.scheduleEvent(c.to, s.randomDuration(0, 300*time.Millisecond), func() {
+		if c.toBoot == c.to.bootID && !r.receiverFinished {
+			c.to.serveRemoteCall(r, payload)
+			r.abandonCall(true)
+		}
+	})
 }
 
 // orderedPipe is one direction of a connection. It delivers in the order of sending.

@@ -366,9 +366,13 @@ func (s *Sim) drainClients() {
 // starts their timers in full.
 func (s *Sim) awaitKeysForgotten(id consensus.GroupID) {
 	r, since := s.reference.groupRecords[id], s.now // clients create no keys any more
+	retention := lease.KeyRetention                 // that of a numbered request is longer by its wait
+	for c := range r.fullState.Timers {
+		retention = max(retention, c.Duration)
+	}
 	keys := func() int { return r.fullState.Stats().IdempotencyKeys }
 	for keys() > 0 && s.violation == nil {
-		end := max(since, r.lastLeaderAt) + lease.KeyRetention + 5*time.Second + turnsPerTimerEnd*s.cfg.turnDuration
+		end := max(since, r.lastLeaderAt) + retention + 5*time.Second + turnsPerTimerEnd*s.cfg.turnDuration
 		if end <= s.now {
 			s.reportViolation("R8: group %d still stores %d idempotency keys", id, keys())
 		}

@@ -454,6 +454,11 @@ type Command struct {
 	// format 3.
 	MaxGroupBytes      int64 `protobuf:"varint,5,opt,name=max_group_bytes,json=maxGroupBytes,proto3" json:"max_group_bytes,omitempty"`
 	MaxLeasesPerCaller int64 `protobuf:"varint,6,opt,name=max_leases_per_caller,json=maxLeasesPerCaller,proto3" json:"max_leases_per_caller,omitempty"`
+	// For a client's command: its number in the session of the serving process. Without a key,
+	// the group remembers the outcome under it. Since format 5.
+	Request *Attempt `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
+	// Earlier requests of the same process, whose outcomes the group can forget.
+	Heard []*HeardRequest `protobuf:"bytes,8,rep,name=heard,proto3" json:"heard,omitempty"`
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_ClaimInitialRanges
@@ -560,6 +565,20 @@ func (x *Command) GetMaxLeasesPerCaller() int64 {
 		return x.MaxLeasesPerCaller
 	}
 	return 0
+}
+
+func (x *Command) GetRequest() *Attempt {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *Command) GetHeard() []*HeardRequest {
+	if x != nil {
+		return x.Heard
+	}
+	return nil
 }
 
 func (x *Command) GetOp() isCommand_Op {
@@ -1080,6 +1099,59 @@ func (x *IdempotencyKey) GetCanonicalBodyHash() []byte {
 	return nil
 }
 
+// HeardRequest is a request of which the process has got the answer to every send.
+type HeardRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	HomeHash      uint64                 `protobuf:"fixed64,2,opt,name=home_hash,json=homeHash,proto3" json:"home_hash,omitempty"` // hash of the namespace that stores the outcome
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeardRequest) Reset() {
+	*x = HeardRequest{}
+	mi := &file_lease_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeardRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeardRequest) ProtoMessage() {}
+
+func (x *HeardRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeardRequest.ProtoReflect.Descriptor instead.
+func (*HeardRequest) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HeardRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *HeardRequest) GetHomeHash() uint64 {
+	if x != nil {
+		return x.HomeHash
+	}
+	return 0
+}
+
 // HashRange is a part of the hash space, both ends included.
 type HashRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1091,7 +1163,7 @@ type HashRange struct {
 
 func (x *HashRange) Reset() {
 	*x = HashRange{}
-	mi := &file_lease_proto_msgTypes[4]
+	mi := &file_lease_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1175,7 @@ func (x *HashRange) String() string {
 func (*HashRange) ProtoMessage() {}
 
 func (x *HashRange) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[4]
+	mi := &file_lease_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1188,7 @@ func (x *HashRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRange.ProtoReflect.Descriptor instead.
 func (*HashRange) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HashRange) GetFirst() uint64 {
@@ -1144,7 +1216,7 @@ type ClaimInitialRanges struct {
 
 func (x *ClaimInitialRanges) Reset() {
 	*x = ClaimInitialRanges{}
-	mi := &file_lease_proto_msgTypes[5]
+	mi := &file_lease_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1228,7 @@ func (x *ClaimInitialRanges) String() string {
 func (*ClaimInitialRanges) ProtoMessage() {}
 
 func (x *ClaimInitialRanges) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[5]
+	mi := &file_lease_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1241,7 @@ func (x *ClaimInitialRanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimInitialRanges.ProtoReflect.Descriptor instead.
 func (*ClaimInitialRanges) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{5}
+	return file_lease_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClaimInitialRanges) GetRanges() []*HashRange {
@@ -1198,7 +1270,7 @@ type EndLostLeases struct {
 
 func (x *EndLostLeases) Reset() {
 	*x = EndLostLeases{}
-	mi := &file_lease_proto_msgTypes[6]
+	mi := &file_lease_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1282,7 @@ func (x *EndLostLeases) String() string {
 func (*EndLostLeases) ProtoMessage() {}
 
 func (x *EndLostLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[6]
+	mi := &file_lease_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1295,7 @@ func (x *EndLostLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLostLeases.ProtoReflect.Descriptor instead.
 func (*EndLostLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{6}
+	return file_lease_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndLostLeases) GetRanges() []*HashRange {
@@ -1254,7 +1326,7 @@ type NewLease struct {
 
 func (x *NewLease) Reset() {
 	*x = NewLease{}
-	mi := &file_lease_proto_msgTypes[7]
+	mi := &file_lease_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1338,7 @@ func (x *NewLease) String() string {
 func (*NewLease) ProtoMessage() {}
 
 func (x *NewLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[7]
+	mi := &file_lease_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1351,7 @@ func (x *NewLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewLease.ProtoReflect.Descriptor instead.
 func (*NewLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{7}
+	return file_lease_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NewLease) GetOwner() string {
@@ -1328,7 +1400,7 @@ type CreateLease struct {
 
 func (x *CreateLease) Reset() {
 	*x = CreateLease{}
-	mi := &file_lease_proto_msgTypes[8]
+	mi := &file_lease_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1412,7 @@ func (x *CreateLease) String() string {
 func (*CreateLease) ProtoMessage() {}
 
 func (x *CreateLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[8]
+	mi := &file_lease_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1425,7 @@ func (x *CreateLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLease.ProtoReflect.Descriptor instead.
 func (*CreateLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{8}
+	return file_lease_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CreateLease) GetLease() []byte {
@@ -1392,7 +1464,7 @@ type LockRequest struct {
 
 func (x *LockRequest) Reset() {
 	*x = LockRequest{}
-	mi := &file_lease_proto_msgTypes[9]
+	mi := &file_lease_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1476,7 @@ func (x *LockRequest) String() string {
 func (*LockRequest) ProtoMessage() {}
 
 func (x *LockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[9]
+	mi := &file_lease_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1489,7 @@ func (x *LockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRequest.ProtoReflect.Descriptor instead.
 func (*LockRequest) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{9}
+	return file_lease_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LockRequest) GetNamespace() string {
@@ -1484,7 +1556,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_lease_proto_msgTypes[10]
+	mi := &file_lease_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1568,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[10]
+	mi := &file_lease_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1581,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{10}
+	return file_lease_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Attempt) GetBoot() uint64 {
@@ -1557,7 +1629,7 @@ type Acquire struct {
 
 func (x *Acquire) Reset() {
 	*x = Acquire{}
-	mi := &file_lease_proto_msgTypes[11]
+	mi := &file_lease_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1641,7 @@ func (x *Acquire) String() string {
 func (*Acquire) ProtoMessage() {}
 
 func (x *Acquire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[11]
+	mi := &file_lease_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1654,7 @@ func (x *Acquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acquire.ProtoReflect.Descriptor instead.
 func (*Acquire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{11}
+	return file_lease_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Acquire) GetLease() []byte {
@@ -1659,7 +1731,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[12]
+	mi := &file_lease_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1743,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[12]
+	mi := &file_lease_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1756,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{12}
+	return file_lease_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -1733,7 +1805,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +1817,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +1830,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{13}
+	return file_lease_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Release) GetLease() []byte {
@@ -1822,7 +1894,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1906,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1919,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{14}
+	return file_lease_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -1882,7 +1954,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +1966,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +1979,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{15}
+	return file_lease_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -1953,7 +2025,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2037,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2050,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{16}
+	return file_lease_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -2034,7 +2106,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2118,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2131,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -2130,7 +2202,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2214,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2227,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -2217,7 +2289,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2301,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2314,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -2263,7 +2335,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2347,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2360,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -2327,7 +2399,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2339,7 +2411,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2352,7 +2424,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -2408,7 +2480,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2492,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2505,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -2455,7 +2527,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2539,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2552,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -2522,7 +2594,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2606,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2619,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -2568,7 +2640,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2652,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2665,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -2628,7 +2700,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2712,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2725,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -2681,14 +2753,17 @@ type Cancel struct {
 	ForLockGroup bool `protobuf:"varint,5,opt,name=for_lock_group,json=forLockGroup,proto3" json:"for_lock_group,omitempty"`
 	// More locks of the grant, in the same namespace. One entry releases all of them: if the
 	// attempt is sent again between two entries, it must not find a part of its locks.
-	OtherLocks    []string `protobuf:"bytes,6,rep,name=other_locks,json=otherLocks,proto3" json:"other_locks,omitempty"`
+	OtherLocks []string `protobuf:"bytes,6,rep,name=other_locks,json=otherLocks,proto3" json:"other_locks,omitempty"`
+	// The group of the locks may have granted them without a transaction, so that the home group
+	// does not know of it. Since format 5.
+	WasDirect     bool `protobuf:"varint,7,opt,name=was_direct,json=wasDirect,proto3" json:"was_direct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2775,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2788,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -2758,6 +2833,13 @@ func (x *Cancel) GetOtherLocks() []string {
 	return nil
 }
 
+func (x *Cancel) GetWasDirect() bool {
+	if x != nil {
+		return x.WasDirect
+	}
+	return false
+}
+
 // EndLease revokes a lease. With forced, somebody else than its holder does (since format
 // 3): the locks then stay taken for lock_delay_ms or, if that is absent, for as long as the
 // holder may rely on the lease.
@@ -2773,7 +2855,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2867,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2880,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -2842,7 +2924,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2936,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2949,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -2902,7 +2984,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2914,7 +2996,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2927,7 +3009,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -2949,7 +3031,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2961,7 +3043,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2974,7 +3056,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3023,7 +3105,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3035,7 +3117,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3048,7 +3130,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3103,7 +3185,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3197,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3210,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3148,7 +3230,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3242,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3255,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3193,7 +3275,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3287,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3300,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -3247,7 +3329,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3341,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3354,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -3299,7 +3381,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3393,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3406,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -3351,7 +3433,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3445,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3458,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -3403,7 +3485,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3415,7 +3497,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3428,7 +3510,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -3449,7 +3531,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3461,7 +3543,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3474,7 +3556,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -3508,7 +3590,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3602,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3615,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -3549,7 +3631,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3643,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3656,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -3601,7 +3683,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3695,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3708,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -3653,7 +3735,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3665,7 +3747,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3760,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Import) GetMove() *Move {
@@ -3728,7 +3810,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +3822,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +3835,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -3787,7 +3869,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3799,7 +3881,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3812,7 +3894,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -3832,7 +3914,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +3926,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3939,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -3877,7 +3959,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3889,7 +3971,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3902,7 +3984,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -3921,7 +4003,7 @@ type Result struct {
 	Namespace         string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"` // the home of the lease
 	Owner             string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	TtlMs             int64                  `protobuf:"varint,6,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	Grants            []*Grant               `protobuf:"bytes,7,rep,name=grants,proto3" json:"grants,omitempty"`                         // Acquire: in the order of the first attempt
+	Grants            []*Grant               `protobuf:"bytes,7,rep,name=grants,proto3" json:"grants,omitempty"`                         // Acquire: in the order of the first attempt; Cancel: those that other groups must take back
 	Released          []*Grant               `protobuf:"bytes,8,rep,name=released,proto3" json:"released,omitempty"`                     // Release, EndLease, ForceRelease, Cancel
 	NotHeld           []*LockRef             `protobuf:"bytes,9,rep,name=not_held,json=notHeld,proto3" json:"not_held,omitempty"`        // multi release
 	Cancelled         bool                   `protobuf:"varint,10,opt,name=cancelled,proto3" json:"cancelled,omitempty"`                 // Release: a queue entry was removed; Cancel: the attempt was ended
@@ -3957,7 +4039,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3969,7 +4051,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3982,7 +4064,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Result) GetCode() Code {
@@ -4198,7 +4280,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4210,7 +4292,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4223,7 +4305,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -4299,7 +4381,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4393,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4324,7 +4406,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -4405,7 +4487,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4417,7 +4499,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4430,7 +4512,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -4507,7 +4589,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4519,7 +4601,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4532,7 +4614,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -4676,7 +4758,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +4770,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +4783,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -4822,7 +4904,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +4916,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +4929,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -4930,7 +5012,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x9b\x10\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x82\x11\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -4938,7 +5020,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\x12\x16\n" +
 	"\x06format\x18\x04 \x01(\x04R\x06format\x12&\n" +
 	"\x0fmax_group_bytes\x18\x05 \x01(\x03R\rmaxGroupBytes\x121\n" +
-	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x12V\n" +
+	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x121\n" +
+	"\arequest\x18\a \x01(\v2\x17.lockd.lease.v1.AttemptR\arequest\x122\n" +
+	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12V\n" +
 	"\x14claim_initial_ranges\x18\n" +
 	" \x01(\v2\".lockd.lease.v1.ClaimInitialRangesH\x00R\x12claimInitialRanges\x12@\n" +
 	"\fcreate_lease\x18\v \x01(\v2\x1b.lockd.lease.v1.CreateLeaseH\x00R\vcreateLease\x123\n" +
@@ -4975,7 +5059,10 @@ const file_lease_proto_rawDesc = "" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
 	"\tbody_hash\x18\x02 \x01(\fR\bbodyHash\x12%\n" +
 	"\x0ecanonical_hash\x18\x03 \x01(\fR\rcanonicalHash\x12.\n" +
-	"\x13canonical_body_hash\x18\x04 \x01(\fR\x11canonicalBodyHash\"5\n" +
+	"\x13canonical_body_hash\x18\x04 \x01(\fR\x11canonicalBodyHash\";\n" +
+	"\fHeardRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
+	"\thome_hash\x18\x02 \x01(\x06R\bhomeHash\"5\n" +
 	"\tHashRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\"a\n" +
@@ -5095,7 +5182,7 @@ const file_lease_proto_rawDesc = "" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
 	"\x0fdecision_number\x18\x03 \x01(\x04R\x0edecisionNumber\"L\n" +
 	"\x10RemoveIdleLeases\x128\n" +
-	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"\xfb\x01\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"\x9a\x02\n" +
 	"\x06Cancel\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12+\n" +
 	"\x04lock\x18\x02 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x121\n" +
@@ -5103,7 +5190,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\x0e2\x1c.lockd.lease.v1.CancelReasonR\x06reason\x12$\n" +
 	"\x0efor_lock_group\x18\x05 \x01(\bR\fforLockGroup\x12\x1f\n" +
 	"\vother_locks\x18\x06 \x03(\tR\n" +
-	"otherLocks\"\x8b\x01\n" +
+	"otherLocks\x12\x1d\n" +
+	"\n" +
+	"was_direct\x18\a \x01(\bR\twasDirect\"\x8b\x01\n" +
 	"\bEndLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x16\n" +
 	"\x06forced\x18\x02 \x01(\bR\x06forced\x12\x16\n" +
@@ -5357,7 +5446,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(Verdict)(0),                  // 1: lockd.lease.v1.Verdict
@@ -5368,161 +5457,164 @@ var file_lease_proto_goTypes = []any{
 	(*LockRef)(nil),               // 6: lockd.lease.v1.LockRef
 	(*Command)(nil),               // 7: lockd.lease.v1.Command
 	(*IdempotencyKey)(nil),        // 8: lockd.lease.v1.IdempotencyKey
-	(*HashRange)(nil),             // 9: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 10: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 11: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 12: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 13: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 14: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 15: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 16: lockd.lease.v1.Acquire
-	(*ReleaseRef)(nil),            // 17: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 18: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 19: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 20: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 21: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 22: lockd.lease.v1.Decide
-	(*Finish)(nil),                // 23: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 24: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 25: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 26: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 27: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 28: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 29: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 30: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 31: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 32: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 33: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 34: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 35: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 36: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 37: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 38: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 39: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 40: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 41: lockd.lease.v1.CheckpointTimers
-	(*LeaseCheckpoint)(nil),       // 42: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 43: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 44: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 45: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 46: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 47: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 48: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 49: lockd.lease.v1.Import
-	(*Activate)(nil),              // 50: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 51: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 52: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 53: lockd.lease.v1.Discard
-	(*Result)(nil),                // 54: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 55: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 56: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 57: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 58: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 59: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 60: lockd.lease.v1.Event
+	(*HeardRequest)(nil),          // 9: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 10: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 11: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 12: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 13: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 14: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 15: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 16: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 17: lockd.lease.v1.Acquire
+	(*ReleaseRef)(nil),            // 18: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 19: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 20: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 21: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 22: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 23: lockd.lease.v1.Decide
+	(*Finish)(nil),                // 24: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 25: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 26: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 27: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 28: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 29: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 30: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 31: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 32: lockd.lease.v1.RemoveIdleLeases
+	(*Cancel)(nil),                // 33: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 34: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 35: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 36: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 37: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 38: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 39: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 40: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 41: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 42: lockd.lease.v1.CheckpointTimers
+	(*LeaseCheckpoint)(nil),       // 43: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 44: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 45: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 46: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 47: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 48: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 49: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 50: lockd.lease.v1.Import
+	(*Activate)(nil),              // 51: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 52: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 53: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 54: lockd.lease.v1.Discard
+	(*Result)(nil),                // 55: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 56: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 57: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 58: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 59: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 60: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 61: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	8,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	10, // 1: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	13, // 2: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	16, // 3: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	18, // 4: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	32, // 5: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	33, // 6: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	37, // 7: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	38, // 8: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	39, // 9: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	44, // 10: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	20, // 11: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	22, // 12: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	23, // 13: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	24, // 14: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	26, // 15: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	27, // 16: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	29, // 17: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	48, // 18: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	49, // 19: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	50, // 20: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	51, // 21: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	52, // 22: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	53, // 23: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	46, // 24: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	34, // 25: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	35, // 26: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	11, // 27: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	41, // 28: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	31, // 29: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	9,  // 30: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	9,  // 31: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	5,  // 32: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	12, // 33: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,  // 34: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	12, // 35: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	14, // 36: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	15, // 37: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	5,  // 38: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	17, // 39: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	19, // 40: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	16, // 41: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	19, // 42: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	1,  // 43: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	21, // 44: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	3,  // 45: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	6,  // 46: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19, // 47: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	21, // 48: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	15, // 49: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	25, // 50: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	28, // 51: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	55, // 52: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	30, // 53: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	30, // 54: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	6,  // 55: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	15, // 56: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	2,  // 57: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	36, // 58: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	6,  // 59: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	6,  // 60: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	40, // 61: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	6,  // 62: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	42, // 63: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	43, // 64: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	40, // 65: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	45, // 66: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	9,  // 67: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	47, // 68: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	47, // 69: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	47, // 70: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	47, // 71: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	47, // 72: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	47, // 73: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	3,  // 74: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	55, // 75: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	55, // 76: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	6,  // 77: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	6,  // 78: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	15, // 79: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	19, // 80: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	58, // 81: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	36, // 82: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	0,  // 83: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,  // 84: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 85: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 86: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 87: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 88: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	56, // 89: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	57, // 90: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	5,  // 91: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	55, // 92: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	55, // 93: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	4,  // 94: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,  // 95: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	96, // [96:96] is the sub-list for method output_type
-	96, // [96:96] is the sub-list for method input_type
-	96, // [96:96] is the sub-list for extension type_name
-	96, // [96:96] is the sub-list for extension extendee
-	0,  // [0:96] is the sub-list for field type_name
+	16, // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	9,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	11, // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	14, // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	17, // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	19, // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	33, // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	34, // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	38, // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	39, // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	40, // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	45, // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	21, // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	23, // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	24, // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	25, // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	27, // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	28, // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	30, // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	49, // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	50, // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	51, // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	52, // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	53, // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	54, // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	47, // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	35, // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	36, // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	12, // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	42, // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	32, // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	10, // 32: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	10, // 33: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	5,  // 34: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	13, // 35: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,  // 36: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	13, // 37: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	15, // 38: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	16, // 39: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	5,  // 40: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	18, // 41: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	20, // 42: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	17, // 43: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	20, // 44: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	1,  // 45: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	22, // 46: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	3,  // 47: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	6,  // 48: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	20, // 49: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	22, // 50: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	16, // 51: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	26, // 52: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	29, // 53: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	56, // 54: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	31, // 55: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	31, // 56: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	6,  // 57: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	16, // 58: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	2,  // 59: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	37, // 60: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	6,  // 61: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	6,  // 62: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	41, // 63: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	6,  // 64: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	43, // 65: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	44, // 66: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	41, // 67: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	46, // 68: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	10, // 69: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	48, // 70: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	48, // 71: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	48, // 72: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	48, // 73: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	48, // 74: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	48, // 75: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	3,  // 76: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	56, // 77: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	56, // 78: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	6,  // 79: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	6,  // 80: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	16, // 81: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	20, // 82: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	59, // 83: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	37, // 84: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	0,  // 85: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,  // 86: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	5,  // 87: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,  // 88: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	5,  // 89: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,  // 90: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	57, // 91: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	58, // 92: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	5,  // 93: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	56, // 94: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	56, // 95: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	4,  // 96: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,  // 97: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -5561,17 +5653,17 @@ func file_lease_proto_init() {
 		(*Command_CheckpointTimers)(nil),
 		(*Command_RemoveIdleLeases)(nil),
 	}
-	file_lease_proto_msgTypes[28].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[32].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[51].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[54].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[29].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[33].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[52].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

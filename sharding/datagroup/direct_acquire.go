@@ -26,8 +26,6 @@ func (c *coordinator) acquireDirectly(q *shardpb.AcquireQuery) any {
 		return &leasepb.Result{Code: leasepb.Code_NEEDS_TRANSACTION}
 	}
 	d := l.newPromise(routing.ErrLeaderChanged)
-	isAbandoned := false
-	d.OnAbandon = func() { isAbandoned = true }
 	var sent *outgoing
 	sent = l.send(lease.HashNamespace(op.Locks[0].Namespace), routing.Message{Command: q.Command}, participantTimeout, func(now time.Duration, answer any, err error) {
 		r, ok := answer.(*leasepb.Result)
@@ -39,9 +37,6 @@ func (c *coordinator) acquireDirectly(q *shardpb.AcquireQuery) any {
 		default: // the other group has no leader: a transaction can end without locks for certain
 			d.Settle(&leasepb.Result{Code: leasepb.Code_NEEDS_TRANSACTION}, nil)
 			return
-		}
-		if r.Code == leasepb.Code_OK && isAbandoned {
-			l.waiting.noteUndelivered(r, lease.WaitingAttempt{Attempt: lease.AttemptID{Boot: op.Attempt.GetBoot(), Number: op.Attempt.GetId()}, SendCount: op.Attempt.GetSendCount()}, true)
 		}
 		id := lease.IDFromBytes(op.Lease)
 		if !l.shard.State.OwnsHash(id.HomeHash()) {

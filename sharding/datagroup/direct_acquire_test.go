@@ -125,20 +125,26 @@ func TestDirectAcquireWithoutAnAnswer(t *testing.T) {
 	}
 }
 
-// R13: nobody gets to know of the grant, so it is taken back.
+// R13: the home group passes the Cancel on to the group of the lock, and answers after it.
 func TestR13DirectAcquireOfAClientThatLeft(t *testing.T) {
 	h := newHomeRig(t)
 	h.withLockIn("a")
-	_, call := h.acquireDirectly(1, "a", "y")
-	sent := h.expect("acquire a")[0]
-	call.Cancel(false, nil)
-	h.hear(sent, &leasepb.Result{Lease: sent.command.GetAcquire().Lease, Grants: []*leasepb.Grant{{Namespace: h.namespaceNamed("a"), Lock: "y", Token: 9}}})
-	h.pass(0)
+	id, request := leaseID(1), &leasepb.Attempt{Boot: selfBoot, Id: 77, SendCount: 1}
+	rep := h.do(&leasepb.Command{Request: request, Op: &leasepb.Command_Cancel{Cancel: &leasepb.Cancel{
+		Lease: id[:], Lock: &leasepb.LockRef{Namespace: h.namespaceNamed("a"), Lock: "y"}, OtherLocks: []string{"z"},
+		Attempt: request, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE, WasDirect: true,
+	}}})
 	cancel := h.expect("cancel a")[0]
-	if c := cancel.command.GetCancel(); c.Attempt.Id != sent.command.GetAcquire().Attempt.Id || !c.ForLockGroup {
-		t.Errorf("sent %v", c)
+	if c := cancel.command.GetCancel(); c.Attempt.Id != request.Id || !c.ForLockGroup || len(c.OtherLocks) != 1 || rep.heard {
+		t.Errorf("sent %v, answered %+v", c, rep)
 	}
-	h.answer(cancel, &leasepb.Result{})
+	if h.answer(cancel, &leasepb.Result{}); !rep.heard || rep.err != nil || rep.result.Cancelled {
+		t.Errorf("answered %+v", rep)
+	}
+	h.attempts = request.Id - 1
+	if late, _ := h.acquireDirectly(1, "a", "y"); late.code() != leasepb.Code_NEEDS_TRANSACTION {
+		t.Errorf("the acquire came after its Cancel, and got %+v", late)
+	}
 	h.expectNothingLeft()
 }
 

@@ -51,7 +51,7 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 		shard: s, term: term, now: now,
 		timers: newTimers(now, s.State.Timers),
 		waiting: waitingRequests{
-			queuedRequests: make(map[lease.AttemptID]*pendingAcquire), queuedPerProcess: make(map[uint64]int), undeliveredGrants: make(map[lease.AttemptID]*undeliveredGrant),
+			queuedRequests: make(map[lease.AttemptID]*pendingAcquire), queuedPerProcess: make(map[uint64]int),
 		},
 		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
@@ -121,8 +121,8 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	if o.Result.More {
 		return l.continueCommand(cmd, o.Result)
 	}
-	if op := cmd.GetAcquire(); op != nil {
-		delete(l.waiting.undeliveredGrants, lease.AttemptID{Boot: op.Attempt.GetBoot(), Number: op.Attempt.GetId()}) // it was sent again
+	if op := cmd.GetCancel(); op != nil && len(o.Result.Grants) > 0 {
+		return l.waiting.cancelRemoteGrants(op, o.Result)
 	}
 	if o.Result.Code != leasepb.Code_QUEUED {
 		return o.Result

@@ -29,8 +29,8 @@ func (s *Shard) CheckIdle() error {
 	if l == nil {
 		return nil
 	}
-	if len(l.waiting.queuedRequests) > 0 || len(l.waiting.undeliveredGrants) > 0 || l.openEntries != (openEntries{}) {
-		return fmt.Errorf("leader of group %d in term %d: %d queued requests, %d undelivered grants and open entries %+v are left", s.id, l.term, len(l.waiting.queuedRequests), len(l.waiting.undeliveredGrants), l.openEntries)
+	if len(l.waiting.queuedRequests) > 0 || l.openEntries != (openEntries{}) {
+		return fmt.Errorf("leader of group %d in term %d: %d queued requests and open entries %+v are left", s.id, l.term, len(l.waiting.queuedRequests), l.openEntries)
 	}
 	if len(l.coordinator.transactionAttempts)+len(l.coordinator.outcomePromises)+len(l.coordinator.unresolvedIntents)+len(l.coordinator.delayedTerminations)+len(l.coordinator.resolvedIntentsAcks)+len(l.coordinator.terminationAcks)+len(l.coordinator.terminatingLeases)+len(l.coordinator.blockedOnTermination)+len(l.participant.intentResolvers)+len(l.participant.unusedRemoteNamespaces)+len(l.coordinator.postponedEmptyReports)+len(l.delayedTasks) > 0 {
 		return fmt.Errorf("leader of group %d in term %d: %d transaction attempts, %d outcome promises, %d acknowledgments of finished transactions and %d of ended leases, %d terminations and %d requests blocked on them, %d intent resolvers, %d reports of empty remote leases, %d delayed tasks are left",

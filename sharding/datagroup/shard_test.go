@@ -401,8 +401,8 @@ func (r *rig) undeliveredGrant() *leasepb.Acquire {
 	r.depose()
 	r.elect()
 	r.release(1, "l")
-	if len(r.s.leader.waiting.undeliveredGrants) != 1 {
-		r.t.Fatalf("%d undelivered grants", len(r.s.leader.waiting.undeliveredGrants))
+	if holders := r.view("l").Holders; len(holders) != 1 || lease.ID(holders[0].Lease) != leaseID(2) {
+		r.t.Fatalf("held by %v", holders)
 	}
 	return cmd.GetAcquire()
 }

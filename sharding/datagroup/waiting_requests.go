@@ -2,7 +2,6 @@ package datagroup
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -12,8 +11,8 @@ import (
 	"lockd/sharding/routing"
 )
 
-// waitingRequests are the acquires in the queues of a group, and the grants that did not reach their
-// clients. Their leader cancels those of clients and processes that are gone (R13).
+// waitingRequests are the acquires in the queues of a group. Their leader cancels those of clients
+// and processes that are gone (R13).
 type waitingRequests struct {
 	leader         *shardLeader
 	queuedRequests map[lease.AttemptID]*pendingAcquire
@@ -23,21 +22,7 @@ type waitingRequests struct {
 	// abandonedRequests are queued requests to cancel: the client has left, or a later
 	// request replaced them.
 	abandonedRequests []*pendingAcquire
-	// undeliveredGrants are grants with a result that reached no node.
-	undeliveredGrants map[lease.AttemptID]*undeliveredGrant
 	sweepAt           time.Duration // when sweepAbandoned runs next; 0: not scheduled
-}
-
-// undeliveredGrant is a grant with a result that reached no node. If the serving node still
-// runs, it sends the request again with the same attempt id. If that node or its client is
-// gone, the leader cancels the attempt, which takes the grant back.
-type undeliveredGrant struct {
-	cancelTarget lease.WaitingAttempt // as Cancel names it
-	grants       []*leasepb.Grant
-	since        time.Duration
-	clientGone   bool
-	openCancels  int  // not yet applied
-	cancelFailed bool // one of the Cancels failed
 }
 
 // adoptWaitingAttempts makes a pendingAcquire for each queue entry that has none. Their
@@ -157,21 +142,55 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, answers []
 			}
 			// A grant to a remote lease is the vote of a participant: the home group decides about it.
 			if !w.hasReceiver() && q.leader.shard.State.OwnsHash(lease.IDFromBytes(r.Lease).HomeHash()) {
-				q.noteUndelivered(r, lease.WaitingAttempt{Attempt: a.Attempt, SendCount: a.SendCount}, w.abandoned)
+				q.cancelIfGone(r, lease.WaitingAttempt{Attempt: a.Attempt, SendCount: a.SendCount}, w.abandoned, now)
 			}
 		}
 		w.Settle(r, nil)
 	}
 }
 
-// noteUndelivered records a grant with a result that reaches no node. A grant with an
-// idempotency key stays, because the client can retry.
-func (q *waitingRequests) noteUndelivered(r *leasepb.Result, at lease.WaitingAttempt, clientGone bool) {
-	if at.Lease = lease.IDFromBytes(r.Lease); r.HasIdempotencyKey {
-		return
+// cancelIfGone cancels a grant whose result reaches no node, if the client has left, or if the process
+// turns out to be unreachable. A process that lives sends the request again, and then the Cancel has no
+// effect (R27). A grant with an idempotency key stays, because the client can retry.
+func (q *waitingRequests) cancelIfGone(r *leasepb.Result, at lease.WaitingAttempt, isClientGone bool, grantedAt time.Duration) {
+	l, timeout := q.leader, q.leader.shard.config.ElectionTimeout
+	if r.HasIdempotencyKey || len(r.Grants) > 1 && l.shard.State.Format() < lease.SessionFormat {
+		return // without a session, the Cancel would find only one of the locks
 	}
-	q.undeliveredGrants[at.Attempt] = &undeliveredGrant{cancelTarget: at, grants: r.Grants, since: q.leader.now, clientGone: clientGone}
-	q.scheduleSweep(q.leader.now)
+	at.Lease, at.Namespace, at.Lock = lease.IDFromBytes(r.Lease), r.Grants[0].Namespace, r.Grants[0].Lock
+	var check func()
+	check = func() {
+		switch isGone := isClientGone || q.isUnreachable(at.Attempt.Boot); {
+		case l.now-grantedAt > lease.KeyRetention/2: // the group must still remember a later send
+		case isGone && l.openEntries.cancels < maxCancels:
+			l.proposeCancel(cancelCommand(at, goneReason(isClientGone)), func(err error) {
+				if err != nil {
+					l.scheduleTask(proposalRetryPause, check)
+				}
+			})
+		case isGone:
+			l.scheduleTask(wakeGranularity, check)
+		case l.now-grantedAt < 2*timeout:
+			l.scheduleTask(timeout/2, check)
+		}
+	}
+	l.scheduleTask(0, check)
+}
+
+// cancelRemoteGrants continues an applied Cancel in the other groups in which the acquire may have locks.
+// The answer comes when they have applied it.
+func (q *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Result) *routing.Promise {
+	r.Attempt = cmd.Attempt
+	d, cancels := q.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, q.leader.shard.requests.WallClock().UnixMilli())
+	open := len(cancels)
+	for _, cancel := range cancels {
+		q.leader.send(lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}, routing.GoneWithin, func(_ time.Duration, _ any, err error) {
+			if open--; open == 0 || err != nil {
+				d.Settle(&leasepb.Result{}, err)
+			}
+		})
+	}
+	return d
 }
 
 // callerGone records that the locks of a command were granted after its caller had given up,
@@ -180,7 +199,7 @@ func (q *waitingRequests) callerGone(command []byte, r *leasepb.Result, clientGo
 	cmd, err := lease.DecodeCommand(command)
 	if op := cmd.GetAcquire(); err == nil && op != nil && r.Code == leasepb.Code_OK {
 		a := op.Attempt
-		q.noteUndelivered(r, lease.WaitingAttempt{Attempt: lease.AttemptID{Boot: a.GetBoot(), Number: a.GetId()}, SendCount: a.GetSendCount()}, clientGone)
+		q.cancelIfGone(r, lease.WaitingAttempt{Attempt: lease.AttemptID{Boot: a.GetBoot(), Number: a.GetId()}, SendCount: a.GetSendCount()}, clientGone, q.leader.now)
 	}
 }
 
@@ -188,8 +207,7 @@ func (q *waitingRequests) scheduleSweep(at time.Duration) {
 	q.sweepAt = consensus.EarlierTime(q.sweepAt, at)
 }
 
-// sweepAbandoned cancels the queue entries of clients and processes that are gone (R13),
-// and the undelivered grants to them.
+// sweepAbandoned cancels the queue entries of clients and processes that are gone (R13).
 func (q *waitingRequests) sweepAbandoned() {
 	if q.sweepAt == 0 || q.leader.now < q.sweepAt {
 		return
@@ -213,27 +231,26 @@ func (q *waitingRequests) sweepAbandoned() {
 			q.cancelAbandoned(w)
 		}
 	}
-	q.cancelUndelivered(lost)
 }
 
-// unreachableProcesses returns the processes that have requests or undelivered grants here
-// and have not been connected for an election timeout. It schedules the next check if there
-// are other processes to observe.
+// unreachableProcesses returns the unreachable processes that have requests here. It schedules the
+// next check if there are other processes to observe.
 func (q *waitingRequests) unreachableProcesses() (lost []uint64) {
-	boots := maps.Clone(q.queuedPerProcess)
-	for attempt := range q.undeliveredGrants {
-		boots[attempt.Boot]++
-	}
-	for boot := range boots {
-		if !q.leader.shard.processLinks.isRemoteBoot(boot) || boot == 0 {
-			continue
-		}
-		if q.leader.shard.processLinks.unreachableFor(q.leader.now, boot) >= q.leader.shard.config.ElectionTimeout {
+	for boot := range q.queuedPerProcess {
+		if q.isUnreachable(boot) {
 			lost = append(lost, boot)
 		}
-		q.scheduleSweep(q.leader.now + q.leader.shard.config.ElectionTimeout/2)
+		if q.leader.shard.processLinks.isRemoteBoot(boot) {
+			q.scheduleSweep(q.leader.now + q.leader.shard.config.ElectionTimeout/2)
+		}
 	}
 	return lost
+}
+
+// isUnreachable tells whether a process has not been connected for an election timeout.
+func (q *waitingRequests) isUnreachable(boot uint64) bool {
+	links := q.leader.shard.processLinks
+	return boot != 0 && links.isRemoteBoot(boot) && links.unreachableFor(q.leader.now, boot) >= q.leader.shard.config.ElectionTimeout
 }
 
 // ownsLease tells whether the lease of a queued request has its home in this group. The queue
@@ -259,57 +276,6 @@ func goneReason(isClientGone bool) leasepb.CancelReason {
 		return leasepb.CancelReason_CANCEL_CLIENT_GONE
 	}
 	return leasepb.CancelReason_CANCEL_NODE_GONE
-}
-
-// cancelUndelivered cancels undelivered grants if the client or its process is gone. The
-// grant of a connected process stays, because the process sends the request again.
-func (q *waitingRequests) cancelUndelivered(lost []uint64) {
-	for _, attempt := range slices.SortedFunc(maps.Keys(q.undeliveredGrants), compareAttempts) {
-		u := q.undeliveredGrants[attempt]
-		switch {
-		case u.openCancels > 0:
-		case q.leader.openEntries.cancels >= maxCancels:
-			q.scheduleSweep(q.leader.now + wakeGranularity)
-		case u.clientGone || slices.Contains(lost, attempt.Boot):
-			q.cancelGrant(u)
-		case q.leader.now-u.since >= 2*q.leader.shard.config.ElectionTimeout:
-			delete(q.undeliveredGrants, attempt)
-		default:
-			q.scheduleSweep(q.leader.now + q.leader.shard.config.ElectionTimeout/2)
-		}
-	}
-}
-
-// cancelGrant cancels an attempt at each lock that it was granted, also in other groups.
-func (q *waitingRequests) cancelGrant(u *undeliveredGrant) {
-	done := func(err error) {
-		u.cancelFailed = u.cancelFailed || err != nil
-		switch u.openCancels--; {
-		case u.openCancels > 0:
-		case u.cancelFailed:
-			q.scheduleSweep(q.leader.now + proposalRetryPause)
-		case q.undeliveredGrants[u.cancelTarget.Attempt] == u:
-			delete(q.undeliveredGrants, u.cancelTarget.Attempt)
-		}
-	}
-	byNamespace := make(map[string][]string)
-	for _, g := range u.grants {
-		byNamespace[g.Namespace] = append(byNamespace[g.Namespace], g.Lock)
-	}
-	u.openCancels, u.cancelFailed = len(byNamespace), false
-	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
-		at, locks := u.cancelTarget, byNamespace[namespace]
-		at.Namespace, at.Lock = namespace, locks[0]
-		if q.leader.shard.ownsNamespace(namespace) {
-			cmd := cancelCommand(at, goneReason(u.clientGone))
-			cmd.GetCancel().OtherLocks = locks[1:]
-			q.leader.proposeCancel(cmd, done)
-			continue
-		}
-		cmd := cancelCommand(at, leasepb.CancelReason_CANCEL_CLIENT_GONE) // CANCEL_NODE_GONE is only for a leader's own log
-		cmd.GetCancel().ForLockGroup, cmd.GetCancel().OtherLocks = true, locks[1:]
-		q.leader.send(lease.HashNamespace(namespace), routing.Message{Command: cmd}, routing.GoneWithin, func(_ time.Duration, _ any, err error) { done(err) })
-	}
 }
 
 func compareAttempts(a, b lease.AttemptID) int {

@@ -1,9 +1,9 @@
 package routing
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -12,7 +12,6 @@ import (
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
-	"lockd/sharding/shardpb"
 )
 
 // S6: after a lost answer, a refusal of the next attempt does not prove that the first
@@ -22,7 +21,7 @@ func TestS6ReservedResultAfterALostAnswer(t *testing.T) {
 		lost bool
 		want error
 	}{"the first attempt": {false, ErrReserved}, "a repeat": {true, api.ErrOutcomeUnknown}} {
-		j := newCommand(nil, &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
+		j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}, Token: 5,
 		}}}, 0)
 		s := &search{latest: time.Hour}
@@ -42,8 +41,9 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 	ring := ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})
 	home := lease.HashNamespace("jobs")
 	core := routingCore(ring)
-	j := newCommand(core, withLease(0), 0)
-	j.cmd.Key = aKey(1)
+	cmd := withLease(0)
+	cmd.Key = aKey(1)
+	j := newCommand(core, cmd, 0)
 	s := &search{latest: time.Hour, group: ring.GroupForHash(home), requests: core, follows: true, hash: home}
 	replay := &leasepb.Result{HasIdempotencyKey: true, Replayed: true, Grants: []*leasepb.Grant{{Namespace: elsewhere(ring, "jobs"), Lock: "x", Token: 1}}}
 	if j.judge(0, s, Target{Node: here, Term: 1}, replay, nil) || s.group == ring.GroupForHash(home) {
@@ -59,8 +59,8 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 
 // routingCore returns the Requests of a node that routes by a ring.
 func routingCore(ring *ring.Ring) *Requests {
-	c := NewRequests(Config{Boot: selfBoot})
-	c.AdoptedTopology.Publish(&Topology{Ring: ring})
+	c := NewRequests(Config{Boot: selfBoot, RandomSource: rand.Reader})
+	c.AdoptedTopology.Publish(&Topology{Ring: ring, ClusterFormat: lease.Format})
 	return c
 }
 
@@ -73,110 +73,114 @@ func elsewhere(ring *ring.Ring, than string) string {
 	return namespace
 }
 
-// R20: an earlier attempt, whose answer was lost, may have been granted locks in another
-// group, which the home group does not know. The next attempt is answered with a refusal
-// only if the lease does not hold all of them.
+// R20: a refusal is the answer only if no earlier send, whose answer was lost, may have left locks.
 func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
-	const shared = leasepb.Mode_MODE_SHARED
-	ring := ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})
-	other := elsewhere(ring, "jobs")
 	for name, c := range map[string]struct {
-		lost    bool
-		code    leasepb.Code
-		held    []*leasepb.Grant
-		asks    bool
-		unknown bool
+		isDirect, isLost bool
+		code             leasepb.Code
+		blocking         []*leasepb.LockView
+		isUnknown        bool
 	}{
-		"nothing was lost":      {code: leasepb.Code_LOCK_HELD},
-		"it holds nothing":      {lost: true, code: leasepb.Code_LOCK_HELD, asks: true},
-		"it holds one of two":   {lost: true, code: leasepb.Code_LOCK_HELD, asks: true, held: []*leasepb.Grant{{Lock: "x", Permits: 1}}},
-		"in another mode":       {lost: true, code: leasepb.Code_LOCK_HELD, asks: true, held: []*leasepb.Grant{{Lock: "x", Permits: 1}, {Lock: "y", Mode: shared, Permits: 1}}},
-		"it holds all":          {lost: true, code: leasepb.Code_LOCK_HELD, asks: true, unknown: true, held: []*leasepb.Grant{{Lock: "x", Permits: 1}, {Lock: "y", Permits: 1}}},
-		"all, and a try":        {lost: true, code: leasepb.Code_UNAVAILABLE, asks: true, unknown: true, held: []*leasepb.Grant{{Lock: "x", Permits: 1}, {Lock: "y", Permits: 1}}},
-		"the lease is over":     {lost: true, code: leasepb.Code_LEASE_NOT_FOUND, unknown: true}, // the other group may not know yet
-		"it is granted (again)": {lost: true, code: leasepb.Code_OK},
+		"no answer was lost":              {isDirect: true, code: leasepb.Code_LOCK_HELD},
+		"the group remembers no grant":    {isLost: true, code: leasepb.Code_LOCK_HELD},
+		"a part of the grant has ended":   {isLost: true, code: leasepb.Code_NOT_HOLDER, isUnknown: true},
+		"direct, others hold the lock":    {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, blocking: []*leasepb.LockView{{}}},
+		"direct, the lock is reserved":    {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, blocking: []*leasepb.LockView{{Reserved: true}}, isUnknown: true},
+		"direct, no vote within the wait": {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, isUnknown: true},
+		"direct, no vote for a try":       {isDirect: true, isLost: true, code: leasepb.Code_UNAVAILABLE, isUnknown: true},
+		"direct, the lease is over":       {isDirect: true, isLost: true, code: leasepb.Code_LEASE_NOT_FOUND, isUnknown: true}, // the other group may not know yet
+		"direct, it is granted (again)":   {isDirect: true, isLost: true, code: leasepb.Code_OK},
 	} {
-		t.Run(name, func(t *testing.T) {
-			core := routingCore(ring)
-			j := newCommand(core, withLease(time.Second), 0)
-			j.acquire.Locks = []*leasepb.LockRequest{{Namespace: other, Lock: "x", Permits: 1}, {Namespace: other, Lock: "y", Permits: 1}}
-			s := &search{latest: time.Hour, group: ring.GroupForHash(lease.HashNamespace("jobs")), requests: core, follows: true, hash: lease.HashNamespace("jobs")}
-			if c.lost && j.judge(0, s, Target{Node: here, Term: 1}, nil, ErrLeaderChanged) {
-				t.Fatal("not sent again")
-			}
-			done := j.judge(0, s, Target{Node: here, Term: 2}, &leasepb.Result{Code: c.code}, nil)
-			if done == c.asks {
-				t.Fatalf("done: %v", done)
-			}
-			if c.asks {
-				q, _ := j.question(0, Target{}).Query.(*shardpb.RemoteLeaseQuery)
-				if s.group != ring.GroupForHash(lease.HashNamespace(other)) || q == nil || lease.IDFromBytes(q.Lease) != lease.IDFromBytes(j.acquire.Lease) || len(q.Namespaces) != 1 || q.Namespaces[0] != other {
-					t.Fatalf("group %d is asked %v", s.group, q)
-				}
-				if !j.judge(0, s, Target{Node: here, Term: 3}, &leasepb.LeaseView{Locks: c.held}, nil) {
-					t.Fatal("not done")
-				}
-			}
-			_, err := j.answer()
-			if want := lease.ResultError(&leasepb.Result{Code: c.code}); c.unknown != errors.Is(err, api.ErrOutcomeUnknown) || !c.unknown && fmt.Sprint(err) != fmt.Sprint(want) {
-				t.Errorf("answered %v", err)
-			}
-		})
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{latest: time.Hour}
+		j.isDirect = c.isDirect
+		j.question(0, Target{})
+		if c.isLost {
+			j.judge(0, s, Target{}, nil, ErrLeaderChanged)
+			j.question(0, Target{})
+		}
+		isDone := j.judge(0, s, Target{}, &leasepb.Result{Code: c.code, BlockingLocks: c.blocking}, nil)
+		if _, _, err := s.next(0, consensus.ReplicaStatus{}); isDone == c.isUnknown || errors.Is(err, api.ErrOutcomeUnknown) != c.isUnknown {
+			t.Errorf("%s: done: %t, and the search ends with %v", name, isDone, err)
+		}
 	}
 }
 
-// R20: a request that gives up cancels its last attempt. An earlier attempt may have been
-// granted locks of another group, which the home group does not know: they are taken back
-// too.
+// R20: a request that gives up is cancelled with all its locks. It is certainly not done only if the group
+// says that it was never granted.
 func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
-	ring := ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})
-	for namespace, want := range map[string]error{"jobs": ErrNoAnswer, elsewhere(ring, "jobs"): api.ErrOutcomeUnknown} {
-		core := routingCore(ring)
-		j := newCommand(core, withLease(time.Second), 0)
-		j.acquire.Locks = []*leasepb.LockRequest{{Namespace: namespace, Lock: "x", Permits: 1}}
-		s := &search{requests: core, latest: time.Hour}
-		j.judge(0, s, Target{Node: here, Term: 1}, nil, ErrLeaderChanged)
-		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true, Target{Node: here, Term: 2})
+	for wasGranted, want := range map[bool]error{false: ErrNoAnswer, true: api.ErrOutcomeUnknown} {
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{latest: time.Hour}
+		j.isDirect, j.acquire.Locks = wasGranted, []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
+		j.question(0, Target{})
+		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true, Target{})
 		if then == nil {
-			t.Fatal("nothing is undone")
+			t.Fatal("the acquire is not cancelled")
 		}
-		var holds int // cancelled locks, not waits
-		for r := (&leasepb.Result{Cancelled: true}); !then.judge(time.Second, s, Target{Node: here, Term: 2}, r, nil); r = (&leasepb.Result{}) {
-			cmd, err := lease.DecodeCommand(then.question(time.Second, Target{}).Command)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if cmd.GetCancel().ForLockGroup {
-				holds++
-			}
+		cmd := sentCommand(t, then, Target{})
+		if c := cmd.GetCancel(); cmd.Request == nil || c.Attempt.SendCount != 1 || c.WasDirect != wasGranted || len(c.OtherLocks) != 1 {
+			t.Errorf("sent %v", cmd)
 		}
-		if elsewhere := namespace != "jobs"; (holds == 1) != elsewhere {
-			t.Errorf("%s: %d holds are taken back", namespace, holds)
+		if then.judge(time.Second, s, Target{}, &leasepb.Result{Grants: []*leasepb.Grant{{}}}, nil) {
+			t.Error("done, although no leader has told the other groups")
 		}
-		if _, err := j.answer(); !errors.Is(err, want) {
-			t.Errorf("%s: answered %v, want %v", namespace, err, want)
+		isDone := then.judge(time.Second, s, Target{}, &leasepb.Result{Cancelled: !wasGranted}, nil)
+		if _, err := j.answer(); !isDone || !errors.Is(err, want) {
+			t.Errorf("answered %v, want %v", err, want)
 		}
 	}
 }
 
-// R7: a move takes a queue entry away, and brings it back under the same leader because
-// it is cancelled. The request must be repeated with the lease that waits there: a new
-// lease would wait behind it.
-func TestR7RetryJoinsTheMovedQueueEntry(t *testing.T) {
-	ring := ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}})
-	core := routingCore(ring)
-	core.RandomSource = rand.Reader
-	j := newCommand(core, &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
-		WaitMs: 60_000, OneShot: &leasepb.NewLease{TtlMs: 1000}, Locks: []*leasepb.LockRequest{{Namespace: "jobs", Lock: "x", Permits: 1}},
-	}}}, 0)
-	leader := Target{Group: 1, Node: here, Term: 3}
-	waits := lease.ID(j.prepare(0, leader).GetAcquire().Lease)
-	if j.judge(time.Second, &search{latest: time.Hour, requests: core}, leader, nil, ErrNamespaceMoving) {
-		t.Fatal("the acquire was not sent again")
+func sentCommand(t *testing.T, j job, to Target) *leasepb.Command {
+	t.Helper()
+	cmd, err := lease.DecodeCommand(j.question(0, to).Command)
+	if err != nil {
+		t.Fatal(err)
 	}
-	again := j.prepare(time.Second, leader).GetAcquire()
-	if again == nil || lease.ID(again.Lease) != waits || again.OneShot != nil {
-		t.Errorf("lease %v waits, and then came %v", waits, again)
+	return cmd
+}
+
+// R27: the next command to a group reports the requests that it has answered, except those that an
+// earlier send or its Cancel may still follow.
+func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
+	for failure, want := range map[error]int{consensus.ErrUnreachable: 1, consensus.ErrLinkLost: 0, ErrNamespaceMoving: 0} {
+		core, s, leader := routingCore(nil), &search{latest: time.Hour}, Target{Group: 1}
+		j := newCommand(core, withLease(0), 0)
+		first := sentCommand(t, j, leader)
+		j.judge(0, s, leader, nil, failure)
+		if again := sentCommand(t, j, leader); again.Request.Id != first.Request.Id || again.Request.SendCount != 2 {
+			t.Errorf("%v: sent %v, and then %v", failure, first, again)
+		}
+		j.judge(0, s, leader, &leasepb.Result{}, nil)
+		heardBy := func(group consensus.GroupID) []*leasepb.HeardRequest {
+			return sentCommand(t, newCommand(core, withLease(0), 0), Target{Group: group}).Heard
+		}
+		other, heard, later := heardBy(2), heardBy(1), heardBy(1)
+		if len(other)+len(later) > 0 || len(heard) != want || want > 0 && (heard[0].Id != first.Request.Id || heard[0].HomeHash != lease.HashNamespace("jobs")) {
+			t.Errorf("%v: reported %v to the group, then %v, and %v to another one", failure, heard, later, other)
+		}
+	}
+}
+
+// R27: a process that was paused for long does not repeat a request that its group may have forgotten.
+func TestR27NoRepeatAfterALongPause(t *testing.T) {
+	id, leader := leaseID(1), consensus.ReplicaStatus{Leader: there, Term: 2}
+	j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}, 0)
+	e := &LeaderRequest{job: j, limit: AnswerTimeout, search: search{self: here, latest: AnswerTimeout}}
+	e.Step(0, leader, RequestEvent{})
+	leader.Term++
+	if a := e.Step(lease.KeyRetention, leader, RequestEvent{Answered: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
+		t.Errorf("%+v, %v", a, j.err)
+	}
+}
+
+// While the cluster has nodes of v0.2.0, a random key takes the place of the number.
+func TestR27KeyInPlaceOfANumberDuringAnUpgrade(t *testing.T) {
+	core := routingCore(nil)
+	core.AdoptedTopology.Publish(&Topology{ClusterFormat: lease.SessionFormat - 1})
+	j := newCommand(core, withLease(0), 0)
+	first, again, other := sentCommand(t, j, Target{}), sentCommand(t, j, Target{}), sentCommand(t, newCommand(core, withLease(0), 0), Target{})
+	if first.Format != 0 || first.Request != nil || !bytes.Equal(first.Key.Hash, again.Key.Hash) || bytes.Equal(first.Key.Hash, other.Key.Hash) {
+		t.Errorf("sent %v, then %v, and for another request %v", first, again, other)
 	}
 }
 
@@ -185,7 +189,7 @@ func TestR7RetryJoinsTheMovedQueueEntry(t *testing.T) {
 func TestGrantsAreInTheOrderAskedFor(t *testing.T) {
 	cmd := withLease(time.Minute)
 	cmd.GetAcquire().Locks = []*leasepb.LockRequest{{Namespace: "jobs", Lock: "b"}, {Namespace: "jobs", Lock: "a"}, {Namespace: "deploy", Lock: "b"}}
-	j := newCommand(NewRequests(Config{Boot: selfBoot}), cmd, 0)
+	j := newCommand(routingCore(nil), cmd, 0)
 	j.result = &leasepb.Result{Grants: []*leasepb.Grant{{Namespace: "deploy", Lock: "b"}, {Namespace: "jobs", Lock: "a"}, {Namespace: "jobs", Lock: "b"}}}
 	r, err := j.answer()
 	if err != nil {
@@ -195,5 +199,14 @@ func TestGrantsAreInTheOrderAskedFor(t *testing.T) {
 		if g := r.Grants[i]; g.Namespace != l.Namespace || g.Lock != l.Lock {
 			t.Errorf("grant %d is of %s/%s", i, g.Namespace, g.Lock)
 		}
+	}
+}
+
+// R27: no group remembers a direct acquire. If the leader of the home group sent it twice, the first
+// send could be granted after the release of the second.
+func TestR27DirectAcquireIsNotSentTwice(t *testing.T) {
+	m, s := &Message{Command: withLease(0)}, &search{latest: time.Hour}
+	if m.judge(0, s, Target{}, nil, consensus.ErrUnreachable) || !m.judge(0, s, Target{}, nil, consensus.ErrLinkLost) {
+		t.Error("it must be sent again only if it was certainly not applied")
 	}
 }

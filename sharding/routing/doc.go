@@ -9,8 +9,8 @@
 //   - A Call carries one question to a replica, on this node or another. A leader that does not know
 //     the answer yet returns a PendingAnswer.
 //
-// A command that may have been applied is sent again only if a second time changes no more than the
-// first (R20). No lease id is used for two leases. A command names the term of the leader that it is
+// A command that may have been applied is sent again under the same number, by which its group
+// remembers the outcome (R27). No lease id is used for two leases. A command names the term of the leader that it is
 // sent to, and is appended in no other term. Every request is answered at most five seconds after
 // the end of its wait.
 package routing

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/lease"
 )
 
 // LeaderRequest is a request on its way to the leader of a group. It chooses the node to
@@ -20,6 +21,8 @@ type LeaderRequest struct {
 	waits  bool          // it ends when this node stops
 	asking bool          // target was asked and has not answered
 	target Target
+	// firstHash is the hash with which the search began, and to which it returns to clean up.
+	firstHash uint64
 	// left: the answer is no longer needed, or the time is over. The job only cleans up.
 	left bool
 }
@@ -110,6 +113,8 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 	switch {
 	case err != nil:
 		return e.leave(now, st, leaving{err: err})
+	case now > e.limit+lease.KeyRetention/2: // after such a pause of the process, the group may have forgotten the request (R27)
+		return e.leave(now, st, leaving{err: ErrNoAnswer})
 	case t.Node == 0:
 		return RequestAction{Seek: true, Until: again}
 	}
@@ -124,7 +129,7 @@ func (e *LeaderRequest) leave(now time.Duration, st consensus.ReplicaStatus, why
 		return RequestAction{Done: true}
 	}
 	e.job, e.left, e.asking, e.limit = then, true, false, until
-	e.search = search{self: e.search.self, group: e.search.group, requests: e.search.requests, follows: e.search.follows, hash: e.search.hash, patience: until, latest: until}
+	e.search = search{self: e.search.self, group: e.search.group, requests: e.search.requests, follows: e.search.follows, hash: e.firstHash, patience: until, latest: until}
 	return e.Step(now, st, RequestEvent{})
 }
 

@@ -46,12 +46,16 @@ type search struct {
 	guessed   int           // wrong guesses since the last pause
 	hint      Target        // a newer leader, named by a refusal
 	stopped   bool          // this node's replica is stopped
+	endErr    error         // if set, the job does not want to ask again
 }
 
 // next returns the leader as this node knows it. If it knows none, or the leader has just
 // refused, next returns the time at which to look again, or an error when the time for the
 // search is over.
 func (s *search) next(now time.Duration, st consensus.ReplicaStatus) (t Target, again time.Duration, err error) {
+	if s.endErr != nil {
+		return Target{}, 0, s.endErr
+	}
 	if s.pause != 0 && now >= s.pause {
 		s.refused, s.pause, s.guessed = Target{}, 0, 0 // the replica may accept the request now
 	}

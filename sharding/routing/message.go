@@ -14,8 +14,8 @@ import (
 // from starting. cancel tells that the answer is not needed any more.
 type Dispatch func(e *LeaderRequest, done func(error)) (cancel func())
 
-// Message is the job of a request between groups. It is repeated until it is answered; all
-// such requests may be repeated.
+// Message is the job of a request between groups. It is repeated until it is answered, except
+// an acquire that may have been applied: only a transaction keeps a late copy from being granted.
 type Message struct {
 	Command *leasepb.Command
 	Query   any
@@ -51,7 +51,7 @@ func (m *Message) judge(now time.Duration, s *search, t Target, answer any, err 
 	}
 	m.Err, m.MaybeDone = err, m.MaybeDone || maybeDone(err)
 	s.failed(now, t, err)
-	return false
+	return m.MaybeDone && m.Command.GetAcquire() != nil
 }
 
 // Failure returns the error of the request, or that of a result that refuses it.

@@ -99,7 +99,7 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 	}
 	asked := newCommand(j.requests, cmd, now)
 	if part.WaitForIntents {
-		asked.held = now // a transaction has blocked this part before
+		asked.blockedSince = now // a transaction has blocked this part before
 	}
 	return asked
 }
@@ -143,7 +143,6 @@ func (j *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.Result
 	j.result.Released = append(j.result.Released, r.Released...)
 	j.result.ReleasedCount += max(r.ReleasedCount, int64(len(r.Released)))
 	j.result.Cancelled = j.result.Cancelled || r.Cancelled
-	j.result.HasIdempotencyKey = j.result.HasIdempotencyKey || r.HasIdempotencyKey
 	j.planReleaseAll(r.RemoteNamespaces)
 	var notHeld []*leasepb.LockRef
 	switch r.Code {

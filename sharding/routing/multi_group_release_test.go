@@ -36,7 +36,7 @@ func newReleaseRig(t *testing.T, key *leasepb.IdempotencyKey, locks ...string) *
 		Self: here, Boot: selfBoot, RandomSource: rand.Reader,
 		Now: func() time.Duration { return r.now }, WallClock: func() time.Time { return rigToday },
 	})
-	core.AdoptedTopology.Publish(&Topology{Ring: r.ring})
+	core.AdoptedTopology.Publish(&Topology{Ring: r.ring, ClusterFormat: lease.Format})
 	id := leaseID(1)
 	op := &leasepb.Release{Lease: id[:], Multi: len(locks) != 1, Namespace: "jobs"}
 	for _, text := range locks {
@@ -409,8 +409,10 @@ func TestS6ReleaseWhoseOutcomeIsUnknown(t *testing.T) {
 	r := newReleaseRig(t, nil, "a/x")
 	r.expect("release a/x")
 	r.fails(consensus.ErrOutcomeUnknown)
+	r.expect("release a/x")
+	r.fails(ErrReserved)
 	if _, err := r.done(); !errors.Is(err, api.ErrOutcomeUnknown) {
-		t.Errorf("without a token it got %v", err)
+		t.Errorf("without an answer to the repeat it got %v", err)
 	}
 
 	r = newReleaseRig(t, nil, "a/x:7")

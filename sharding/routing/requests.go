@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,6 +38,7 @@ type Requests struct {
 	AdoptedTopology *TopologyCache
 	remoteLeaders   remoteLeaders // of groups without a replica here
 	attemptCounter  atomic.Uint64
+	heardRequests   heardRequests
 
 	// Dispatch runs the requests of this node's group leaders to other groups, as Run does.
 	// LocalReplica returns this node's replica of a group, or nil. Peers are the other nodes.
@@ -51,7 +53,7 @@ type Requests struct {
 // NewRequests returns the Requests of a process that has no topology yet.
 func NewRequests(c Config) *Requests {
 	return &Requests{
-		Config: c, AdoptedTopology: NewTopologyCache(),
+		Config: c, AdoptedTopology: NewTopologyCache(), heardRequests: heardRequests{byGroup: make(map[consensus.GroupID][]*leasepb.HeardRequest)},
 		remoteLeaders: remoteLeaders{knownLeaders: make(map[consensus.GroupID]Target), wrongGuesses: make(map[consensus.GroupID]int)},
 	}
 }
@@ -79,6 +81,31 @@ func (c *Requests) NewAttempt() *leasepb.Attempt {
 	return &leasepb.Attempt{Boot: c.Boot, Id: c.attemptCounter.Add(1)}
 }
 
+// heardRequests are the requests whose outcomes their groups can forget. The next commands to a group
+// report them (R27). If such a command is lost, the outcomes expire.
+type heardRequests struct {
+	mu      sync.Mutex
+	byGroup map[consensus.GroupID][]*leasepb.HeardRequest
+}
+
+// maxHeardPerCommand bounds the requests that one command reports.
+const maxHeardPerCommand = 64
+
+func (h *heardRequests) add(group consensus.GroupID, r *leasepb.HeardRequest) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.byGroup[group] = append(h.byGroup[group], r)
+}
+
+func (h *heardRequests) take(group consensus.GroupID) []*leasepb.HeardRequest {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	all := h.byGroup[group]
+	n := min(len(all), maxHeardPerCommand)
+	h.byGroup[group] = all[n:]
+	return all[:n]
+}
+
 // NewLeaderRequest makes a request to the leader of a group.
 func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
 	limit := c.Now() + AnswerTimeout
@@ -89,7 +116,7 @@ func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderReque
 // request follows when the hash moves.
 func (c *Requests) NewRequestByHash(hash uint64, j job) *LeaderRequest {
 	e := c.NewLeaderRequest(c.Topology().Ring.GroupForHash(hash), j)
-	e.search.follows, e.search.hash = true, hash
+	e.search.follows, e.search.hash, e.firstHash = true, hash, hash
 	return e
 }
 
@@ -113,7 +140,7 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)
-	j.direct = j.isDirect(t)
+	j.isDirect = j.canBeDirect(t)
 	e = c.NewRequestByHash(home, j)
 	e.limit = j.waitEnd + AnswerTimeout
 	e.search.latest = e.limit

@@ -38,7 +38,7 @@ const defaultReplicas = 3
 func (c *Config) newBootstrap() *shardpb.Bootstrap {
 	b := &shardpb.Bootstrap{LongestTtlMs: TtlSteps[0].Milliseconds()}
 	for _, m := range c.InitialMembers {
-		b.Nodes = append(b.Nodes, &shardpb.Node{Id: uint64(m.ID), Name: m.Name, PeerListen: m.PeerAddr, Format: lease.OldestFormat})
+		b.Nodes = append(b.Nodes, &shardpb.Node{Id: uint64(m.ID), Name: m.Name, PeerListen: m.PeerAddr, Format: lease.Format})
 	}
 	var hosts []ring.Host
 	for _, v := range c.FirstVoters() {
@@ -62,9 +62,6 @@ func (c *Config) newBootstrap() *shardpb.Bootstrap {
 	if r := c.Restored; r != nil {
 		b.Access, b.LeaseKey, b.OldLeaseKeys = r.Access, r.LeaseKey, r.OldLeaseKeys
 		b.GrantPauseMs, b.LongestTtlMs = r.GrantPause.Milliseconds(), r.LongestTTL.Milliseconds()
-	}
-	if len(b.Nodes) == 1 {
-		b.Nodes[0].Format = lease.Format // no node of another version takes part
 	}
 	return b
 }

@@ -2,13 +2,23 @@ package lease
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"lockd/lease/leasepb"
 )
 
-// maxRememberedKeys bounds the keys that a group stores. A full table refuses new keys,
+// Client sessions (raft thesis, section 6.3). A group remembers the outcome of each command of a
+// client under a key, so that a repeat is a look-up. The key is the client's Idempotency-Key (R8), or
+// else the number that the serving process gave the request (R27). A record is deleted after
+// KeyRetention; that of a numbered request earlier, when the process reports that it has heard the
+// answer.
+
+// SessionFormat is the first format with numbered requests.
+const SessionFormat = 5
+
+// maxRememberedKeys bounds the keys that a group stores. A full table refuses new Idempotency-Keys,
 // and never deletes a key early (R8).
 const maxRememberedKeys = 1_000_000
 
@@ -16,6 +26,13 @@ const maxRememberedKeys = 1_000_000
 type KeyHash [16]byte
 
 func (h KeyHash) String() string { return fmt.Sprintf("%x", h[:]) }
+
+// sessionKey returns the key of a numbered request.
+func (a AttemptID) sessionKey() (k KeyHash) {
+	binary.BigEndian.PutUint64(k[:], ^a.Boot)
+	binary.BigEndian.PutUint64(k[8:], a.Number)
+	return k
+}
 
 // replayRule says until when a repeated request gets the first answer again.
 type replayRule uint8
@@ -26,9 +43,8 @@ const (
 	replayAlways                           // a release of any kind
 )
 
-// keyRecord is the record of a request with an idempotency key that succeeded or still
-// waits. It has the data from which a repeat is decided, not the answer. The record is
-// never changed in place.
+// keyRecord is the record of a request that succeeded, still waits, or is void. It has the data
+// from which a repeat is decided, not the answer. The record is never changed in place.
 type keyRecord struct {
 	hash       KeyHash
 	bodyHash   KeyHash
@@ -52,7 +68,15 @@ type keyRecord struct {
 	// remoteNamespaces are the namespaces of other groups in which a release of all locks
 	// continues.
 	remoteNamespaces []string
+
+	// The other fields are only for numbered requests, which have no index.
+	sendCount  uint64 // of the latest send; earlier ones have no effect any more
+	waitMillis int64  // the process may repeat the request for so much longer
+	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
+	isRepeated bool   // the lease had the granted locks before
 }
+
+func (k *keyRecord) isNumbered() bool { return k.sendCount > 0 }
 
 // lessKeyRecord sorts by home first, so that the keys of a hash range are adjacent.
 func lessKeyRecord(a, b *keyRecord) bool {
@@ -63,7 +87,7 @@ func lessKeyRecord(a, b *keyRecord) bool {
 }
 
 func (k *keyRecord) expiryTimer() TimerChange {
-	return TimerChange{ID: TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}, Duration: KeyRetention}
+	return TimerChange{ID: TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}, Duration: KeyRetention + milliseconds(k.waitMillis)}
 }
 
 // keyRecord returns the record of a key, or nil. The same key with another home is a
@@ -104,6 +128,9 @@ func withoutMetadata(entries []*lockEntry) []*lockEntry {
 func (s *State) deleteKeyRecord(k *keyRecord) {
 	s.derived.recordBytes -= k.sizeBytes()
 	s.keyRecords.Delete(k)
+	if !k.isPending {
+		s.stopTimer(k.expiryTimer())
+	}
 }
 
 // keyedOperation is an operation of a client that can have an idempotency key.
@@ -134,6 +161,9 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	if !s.OwnsHash(first.homeHash) {
 		return refuseWith(leasepb.Code_WRONG_GROUP, "the group does not own the namespace of the key")
 	}
+	if !s.noteSend(first.homeHash) {
+		return refuseLateSend()
+	}
 	first.hash, first.bodyHash = s.keyHashes(first.homeHash, key)
 	k := s.keyRecord(first.homeHash, first.hash)
 	switch {
@@ -141,8 +171,99 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 		return refuseWith(leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered; try again in two minutes")
 	case k == nil:
 		return s.applyAndRemember(op, &first)
-	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule:
+	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered():
 		return refuseMismatch()
+	}
+	result := s.repeatCommand(op, k)
+	result.Repeated = result.Repeated || !k.isPending && len(result.Grants) > 0 && s.isKeyOfOther(k, first.attemptID)
+	return result
+}
+
+// noteSend makes the earlier sends of a command with an Idempotency-Key void, because the key of a
+// refused one is not stored. It returns false if this send is void (R27).
+func (s *State) noteSend(homeHash uint64) bool {
+	request := s.scratch.command.Request
+	if request == nil || s.format < SessionFormat {
+		return true
+	}
+	hash := attemptIDOf(request).sessionKey()
+	if k := s.keyRecord(homeHash, hash); k != nil && (!k.isVoid || request.SendCount < k.sendCount) {
+		return false
+	}
+	s.voidEarlierSends(&keyRecord{hash: hash, homeHash: homeHash, replayRule: replayAlways, sendCount: request.SendCount})
+	return true
+}
+
+func refuseLateSend() *leasepb.Result {
+	return refuseWith(leasepb.Code_DROPPED, "the request was sent again or cancelled since")
+}
+
+// KeyHomeHash returns the hash of the namespace that stores the outcome of a client's command. It
+// panics for a command that cannot have a key.
+func KeyHomeHash(cmd *leasepb.Command) uint64 {
+	return operationOf(cmd).(keyedOperation).newKeyRecord().homeHash
+}
+
+// applyNumbered applies a numbered request at most once (R27).
+func (s *State) applyNumbered(cmd *leasepb.Command, op keyedOperation) *leasepb.Result {
+	s.forgetHeard(cmd)
+	id, first := attemptIDOf(cmd.Request), op.newKeyRecord()
+	if refusal := s.ownershipOf(first.homeHash).refusal(); refusal != nil {
+		return refusal
+	}
+	first.hash, first.sendCount, first.waitMillis = id.sessionKey(), cmd.Request.SendCount, cmd.GetAcquire().GetWaitMs()
+	switch k := s.keyRecord(first.homeHash, first.hash); {
+	case !first.isNumbered() || cmd.GetAcquire() != nil && first.attemptID != id || k != nil && (!k.isNumbered() || k.replayRule != first.replayRule):
+		return refuseWith(leasepb.Code_INVALID, "malformed number of a request")
+	case k == nil:
+	case first.sendCount < k.sendCount || first.sendCount == k.sendCount && k.isVoid:
+		return refuseLateSend()
+	case s.isUndone(k):
+		s.deleteKeyRecord(k)
+	default:
+		later := *k
+		later.sendCount = first.sendCount
+		s.setKeyRecord(&later)
+		result := s.repeatCommand(op, &later)
+		if k.isPending && result.Code != leasepb.Code_QUEUED { // an acquire that is refused must not wait on
+			s.cancelPending(&leasepb.Cancel{Lease: k.lease[:], Attempt: cmd.Request})
+		}
+		return result
+	}
+	return s.applyAndRemember(op, &first)
+}
+
+// forgetHeard deletes the outcomes that the process has heard.
+func (s *State) forgetHeard(cmd *leasepb.Command) {
+	for _, heard := range cmd.Heard {
+		if k := s.keyRecord(heard.GetHomeHash(), AttemptID{Boot: cmd.Request.Boot, Number: heard.GetId()}.sessionKey()); k != nil && !k.isPending {
+			s.deleteKeyRecord(k)
+		}
+	}
+}
+
+// isUndone reports whether a numbered request has left no lease and no lock in any group. No client
+// was told of them, so the request can begin anew.
+func (s *State) isUndone(k *keyRecord) bool {
+	switch {
+	case k.isPending:
+		return false
+	case k.replayRule != replayAlways && s.liveLease(k.lease) == nil:
+		return true
+	case k.replayRule != replayWhileHeld:
+		return k.isVoid
+	}
+	return !slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool { return !s.ownsNamespace(p.lock.namespace) || !k.isVoid && s.isStillHeld(p) })
+}
+
+func (s *State) isStillHeld(granted *lockEntry) bool {
+	p := s.lockEntry(granted.lease, granted.lock)
+	return p != nil && p.token == granted.token
+}
+
+// repeatCommand answers a command that has a record.
+func (s *State) repeatCommand(op operation, k *keyRecord) *leasepb.Result {
+	switch {
 	case k.isPending && k.replayRule == replayAlways:
 		return &leasepb.Result{Code: leasepb.Code_RELEASE_PENDING, Lease: k.lease[:], HasIdempotencyKey: true}
 	case k.isPending:
@@ -153,9 +274,7 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	case k.isUnfinished:
 		return s.resumeCommand(op, k)
 	}
-	result := s.replayResult(k)
-	result.Repeated = k.replayRule == replayWhileHeld && result.Code == leasepb.Code_OK && s.isKeyOfOther(k, first.attemptID)
-	return result
+	return s.replayResult(k)
 }
 
 // isKeyReused reports whether another attempt brought the idempotency key of this one.
@@ -180,7 +299,7 @@ func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body Ke
 }
 
 // applyAndRemember applies a command with a new key. It stores the key if the command
-// succeeds or waits, but not if it is refused.
+// succeeds or waits.
 func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	s.scratch.keyHash = &k.hash
 	result := op.apply(s)
@@ -202,7 +321,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		s.endedLeases.Set(&e)
 	case leasepb.Code_OK:
 		k.cancelled, k.remoteNamespaces, k.isUnfinished = result.Cancelled, result.RemoteNamespaces, result.More
-		k.notHeldLocks = convertAll(result.NotHeld, lockNameOf)
+		k.notHeldLocks, k.isRepeated = convertAll(result.NotHeld, lockNameOf), result.Repeated && k.isNumbered()
 		if k.replayRule == replayWhileHeld {
 			k.lockEntries = slices.Clone(s.scratch.grantedEntries)
 		} else {
@@ -213,6 +332,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 			result.Released = nil // the last answer lists all of them
 		}
 	default:
+		s.voidEarlierSends(k)
 		return result
 	}
 	result.HasIdempotencyKey = true
@@ -240,23 +360,40 @@ func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
 	return s.replayResult(&next)
 }
 
-// rememberKey stores the key of a successful request, and starts its timer.
+// rememberKey stores the key of a request that has ended, and starts its timer.
 func (s *State) rememberKey(k *keyRecord) {
-	k.index = s.nextNumber()
+	if !k.isNumbered() {
+		k.index = s.nextNumber()
+	}
 	s.setKeyRecord(k)
 	s.startTimer(k.expiryTimer())
 }
 
+// voidEarlierSends remembers a refusal if an earlier send of the request may still arrive.
+func (s *State) voidEarlierSends(k *keyRecord) {
+	if k.sendCount > 1 {
+		s.voidRequest(*k)
+	}
+}
+
+func (s *State) voidRequest(k keyRecord) {
+	k.isVoid, k.isPending = true, false
+	if len(k.lockEntries) == 0 {
+		k.waitMillis = 0 // only earlier sends need the record
+	}
+	s.rememberKey(&k)
+}
+
 // finishKey turns a pending key into a remembered one. The key is stored with the home of
 // the lease.
-func (s *State) finishKey(of ID, hash KeyHash, granted []*lockEntry) {
+func (s *State) finishKey(of ID, hash KeyHash, granted []*lockEntry, isRepeated bool) {
 	k := s.keyRecord(of.HomeHash(), hash)
 	if k == nil || !k.isPending {
 		s.panicInconsistent("idempotency key %v is not pending", hash)
 	}
 	done := *k
 	done.isPending = false
-	done.lockEntries = granted
+	done.lockEntries, done.isRepeated = granted, isRepeated && k.isNumbered()
 	s.rememberKey(&done)
 }
 
@@ -266,6 +403,7 @@ func (s *State) dropPendingKey(of ID, hash KeyHash) {
 		s.panicInconsistent("idempotency key %v is not pending", hash)
 	}
 	s.deleteKeyRecord(k)
+	s.voidEarlierSends(k)
 }
 
 // replayResult returns the first result again if the key's replayRule still allows it.
@@ -284,18 +422,14 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 	}
 	elsewhere := false
 	for _, granted := range k.lockEntries {
-		if !s.ownsNamespace(granted.lock.namespace) {
-			elsewhere = true
-			if _, found := slices.BinarySearchFunc(l.remoteNamespaces, granted.lock.namespace, compareRemoteNamespace); found {
-				continue // the group of the lock checks it
-			}
-		}
-		if p := s.lockEntry(k.lease, granted.lock); p == nil || p.token != granted.token {
+		isRemote := l.listsNamespace(granted.lock.namespace) && !s.ownsNamespace(granted.lock.namespace) // the group of the lock checks it
+		elsewhere = elsewhere || isRemote
+		if k.isVoid || !isRemote && !s.isStillHeld(granted) {
 			return refuseWith(leasepb.Code_NOT_HOLDER, "what the first request was granted has been released since; use a new idempotency key")
 		}
 	}
 	result := resultGranted(l, k.lockEntries)
-	result.HasIdempotencyKey, result.Replayed = true, elsewhere
+	result.HasIdempotencyKey, result.Replayed, result.Repeated = true, elsewhere, k.isRepeated
 	return result
 }
 
@@ -320,7 +454,6 @@ func (cmd forgetKeys) apply(s *State) *leasepb.Result {
 			continue
 		}
 		s.deleteKeyRecord(k)
-		s.stopTimer(k.expiryTimer())
 	}
 	return &leasepb.Result{}
 }
