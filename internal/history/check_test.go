@@ -91,6 +91,10 @@ func TestGoodHistories(t *testing.T) {
 		"a grant whose answer was lost is taken back, and made once more": {
 			on(0, 60, Operation{Kind: KindAcquire, Outcome: OutcomeGranted, Owner: "a", Lease: "a", Token: 2}),
 			event(20, EventAcquired, "a", 1), event(30, EventReleased, "a", 1)},
+		"the same, after a request for more permits with an unknown outcome": {
+			in(got(0, 5, "b", 1), ModePermit, 2, 3), in(on(6, 8, Operation{Kind: KindAcquire, Outcome: OutcomeUnknown, Owner: "a0", Lease: "a"}), ModePermit, 2, 3),
+			in(on(10, 60, Operation{Kind: KindAcquire, Outcome: OutcomeGranted, Owner: "a", Lease: "a", Token: 3}), ModePermit, 1, 3),
+			in(event(20, EventAcquired, "a", 2), ModePermit, 0, 0), in(event(30, EventReleased, "a", 2), ModePermit, 0, 0)},
 		"a release that overlaps the next grant": {
 			got(0, 10, "a", 1), waits(got(5, 25, "b", 2)), release(20, 30, "a", 1, OutcomeReleased)},
 		"shared together, then exclusive": {

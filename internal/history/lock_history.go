@@ -158,8 +158,8 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 			denied = append(denied, *op)
 		}
 	}
-	if len(g.possibleAcquires) == 0 && (!g.wasReported(EventAcquired) || g.wasReported(EventReleased) || g.wasReported(EventExpired) || g.wasReported(EventForced)) {
-		g.possibleAcquires = retried
+	if !g.isAnswered() && (!g.wasReported(EventAcquired) || g.wasReported(EventReleased) || g.wasReported(EventExpired) || g.wasReported(EventForced)) {
+		g.possibleAcquires = append(g.possibleAcquires, retried...)
 	}
 	if len(g.possibleAcquires) == 0 {
 		// An acquire that was refused or timed out must not be granted later (R13).
@@ -199,8 +199,8 @@ func (g *knownGrant) isAnswered() bool {
 
 // endedBeforeAnswer reports whether op may have made the grant g although its answer is
 // another one, because the hold had ended before. A node that missed a grant repeats the
-// request, and first ends the lease if it has created the lease for this request. If the node
-// was disconnected for too long, the leader has released the lock, and grants it once more.
+// request. If the node was disconnected for too long, the leader has released the lock, and grants
+// it once more.
 // Meanwhile the hold may have expired or been force-released. A repeated request with an
 // idempotency key is told that its grant has ended.
 func endedBeforeAnswer(op *Operation, g *knownGrant) bool {
