@@ -225,7 +225,7 @@ func (s *State) grantAvailableLocks() {
 			s.removeUnusedNamespace(n)
 		}
 	}
-	s.scratch.locksToRecheck = nil
+	s.scratch.locksToRecheck = s.scratch.locksToRecheck[:0]
 	s.indexChangedLocks()
 }
 

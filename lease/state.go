@@ -152,7 +152,11 @@ func (s *State) Apply(index, term uint64, cmd *leasepb.Command) Outcome {
 }
 
 func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
-	s.outcome, s.scratch = Outcome{}, applyScratch{entryIndex: index, command: cmd, counterBefore: s.counter}
+	s.outcome = Outcome{Events: reused(s.outcome.Events), Timers: reused(s.outcome.Timers), changedLocks: reused(s.outcome.changedLocks)}
+	s.scratch = applyScratch{
+		entryIndex: index, command: cmd, counterBefore: s.counter, locksToRecheck: reused(s.scratch.locksToRecheck),
+		requestedLocks: reused(s.scratch.requestedLocks), grantedEntries: reused(s.scratch.grantedEntries), releasedEntries: reused(s.scratch.releasedEntries),
+	}
 	if newer := cmd.GetFormat(); newer > s.format {
 		s.format = newer
 		if s.counter > 0 {
@@ -160,6 +164,17 @@ func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
 		}
 		s.raiseIndexes()
 	}
+}
+
+// maxReusedItems bounds the lists that one entry leaves to the next.
+const maxReusedItems = 128
+
+// reused returns an empty list with the memory of a short one.
+func reused[T any](list []T) []T {
+	if cap(list) > maxReusedItems {
+		return nil
+	}
+	return list[:0]
 }
 
 // endEntry does the work that the changes of an entry have made necessary.
