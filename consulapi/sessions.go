@@ -138,7 +138,8 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request, _ string)
 		return err
 	}
 	if lease.IDFromBytes(made.Lease) != id { // the first send was lost, and a repeat has another id
-		return api.ErrOutcomeUnknown
+		_, err := s.execute(r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: made.Lease}}})
+		return errors.Join(api.ErrOutcomeUnknown, err)
 	}
 	return replyJSON(w, map[string]string{"ID": session})
 }

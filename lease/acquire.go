@@ -80,6 +80,9 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
+	if r := a.existingRequest; isRepeat && r != nil && r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0 && s.format >= SessionFormat {
+		return s.joinRequest(&a) // also if a later transaction asks for a lock that the lease holds
+	}
 	if l != nil {
 		// A move can bring a held lock, for which the request waits in a transaction, into this group.
 		// A repeat must not get that lock: the transaction would grant it once more after its release.

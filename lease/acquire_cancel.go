@@ -70,8 +70,11 @@ func (cmd cancel) cancelNumbered(s *State, k keyRecord) *leasepb.Result {
 	}
 	own := cancel{proto.CloneOf(cmd.Cancel)}
 	own.Lease = k.lease[:] // each send of a one-shot acquire names another lease
-	if k.isPending && !own.cancelWait(s) {
-		return &leasepb.Result{}
+	if k.isPending {
+		own.cancelWait(s)
+		if left := s.keyRecord(k.homeHash, k.hash); left != nil && left.isPending {
+			return &leasepb.Result{} // the command names other locks
+		}
 	}
 	granted := convertAll(k.lockEntries, func(p *lockEntry) lockName { return p.lock })
 	if cmd.WasDirect {
@@ -100,6 +103,9 @@ func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
 	}
 	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
 		return &leasepb.Result{}
+	}
+	if !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) && s.format >= SessionFormat {
+		return &leasepb.Result{} // the home has moved, and with it the record of later sends (R27)
 	}
 	return s.releaseUndeliveredGrant(cmd.Cancel, cmd.lockNames())
 }

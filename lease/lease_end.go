@@ -230,9 +230,7 @@ func (s *State) reportFullyReleased(e *endedLease) {
 	if e.keyHash != nil {
 		s.finishKey(e.id, *e.keyHash, e.releasedEntries, false)
 	}
-	r := resultReleased(e.releasedEntries)
-	r.HasIdempotencyKey = e.keyHash != nil
-	s.outcome.FullyReleasedLeases = append(s.outcome.FullyReleasedLeases, FullyReleasedLease{Lease: e.id, Result: r})
+	s.outcome.FullyReleasedLeases = append(s.outcome.FullyReleasedLeases, FullyReleasedLease{Lease: e.id, Result: resultReleased(e.releasedEntries)})
 }
 
 func lessEndedLease(a, b *endedLease) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }

@@ -69,7 +69,7 @@ type keyRecord struct {
 	// continues.
 	remoteNamespaces []string
 
-	// The other fields are only for numbered requests, which have no index.
+	// The other fields are only for numbered requests.
 	sendCount  uint64 // of the latest send; earlier ones have no effect any more
 	waitMillis int64  // the process may repeat the request for so much longer
 	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
@@ -265,12 +265,10 @@ func (s *State) isStillHeld(granted *lockEntry) bool {
 func (s *State) repeatCommand(op operation, k *keyRecord) *leasepb.Result {
 	switch {
 	case k.isPending && k.replayRule == replayAlways:
-		return &leasepb.Result{Code: leasepb.Code_RELEASE_PENDING, Lease: k.lease[:], HasIdempotencyKey: true}
+		return &leasepb.Result{Code: leasepb.Code_RELEASE_PENDING, Lease: k.lease[:]}
 	case k.isPending:
 		s.scratch.keyHash = &k.hash
-		result := s.applyAcquire(op.(acquire).Acquire, k.lease, true)
-		result.HasIdempotencyKey = true
-		return result
+		return s.applyAcquire(op.(acquire).Acquire, k.lease, true)
 	case k.isUnfinished:
 		return s.resumeCommand(op, k)
 	}
@@ -333,9 +331,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		}
 	default:
 		s.voidEarlierSends(k)
-		return result
 	}
-	result.HasIdempotencyKey = true
 	return result
 }
 
@@ -355,14 +351,14 @@ func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
 	}
 	s.setKeyRecord(&next)
 	if next.isUnfinished {
-		return &leasepb.Result{More: true, LastToken: result.LastToken, HasIdempotencyKey: true, UnnotedLosses: result.UnnotedLosses, NotedToken: result.NotedToken}
+		return &leasepb.Result{More: true, LastToken: result.LastToken, UnnotedLosses: result.UnnotedLosses, NotedToken: result.NotedToken}
 	}
 	return s.replayResult(&next)
 }
 
 // rememberKey stores the key of a request that has ended, and starts its timer.
 func (s *State) rememberKey(k *keyRecord) {
-	if !k.isNumbered() {
+	if k.index = k.sendCount; !k.isNumbered() {
 		k.index = s.nextNumber()
 	}
 	s.setKeyRecord(k)
@@ -377,6 +373,9 @@ func (s *State) voidEarlierSends(k *keyRecord) {
 }
 
 func (s *State) voidRequest(k keyRecord) {
+	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
+		s.deleteKeyRecord(old)
+	}
 	k.isVoid, k.isPending = true, false
 	if len(k.lockEntries) == 0 {
 		k.waitMillis = 0 // only earlier sends need the record
@@ -413,7 +412,6 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 		result.NotHeld = lockRefMessages(k.notHeldLocks)
 		result.Cancelled = k.cancelled
 		result.RemoteNamespaces = slices.Clone(k.remoteNamespaces)
-		result.HasIdempotencyKey = true
 		return result
 	}
 	l := s.liveLease(k.lease)
@@ -429,7 +427,7 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 		}
 	}
 	result := resultGranted(l, k.lockEntries)
-	result.HasIdempotencyKey, result.Replayed, result.Repeated = true, elsewhere, k.isRepeated
+	result.Replayed, result.Repeated = elsewhere, k.isRepeated
 	return result
 }
 

@@ -207,12 +207,12 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 		}
 	}
 	if cmd.Key != nil {
-		return s.applyWithKey(cmd.Key, op.(keyedOperation))
+		result := s.applyWithKey(cmd.Key, op.(keyedOperation))
+		result.HasIdempotencyKey = ResultError(result) == nil
+		return result
 	}
 	if keyed, ok := op.(keyedOperation); ok && cmd.Request != nil && s.format >= SessionFormat {
-		result := s.applyNumbered(cmd, keyed)
-		result.HasIdempotencyKey = false
-		return result
+		return s.applyNumbered(cmd, keyed)
 	}
 	return op.apply(s)
 }

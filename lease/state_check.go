@@ -310,7 +310,7 @@ func (c *stateChecker) checkKeyRecord(k *keyRecord) {
 		c.pendingKeyCount--
 		ok((k.replayRule == replayWhileHeld || k.replayRule == replayAlways) && k.index == 0 && len(k.lockEntries) == 0, "is pending, and has a result")
 	} else {
-		ok(k.index > 0 != k.isNumbered() && k.index <= c.state.counter, "has no index")
+		ok(k.index > 0 && k.index <= max(c.state.counter, k.sendCount), "has no index")
 	}
 	ok(!k.isUnfinished || k.replayRule == replayAlways && !k.isPending, "is unfinished, and does not belong to a release")
 	ok(k.replayRule != replayWhileHeld || k.isPending || k.isVoid || len(k.lockEntries) > 0, "has no granted locks")

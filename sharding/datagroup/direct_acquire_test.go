@@ -182,3 +182,21 @@ func TestR11IdleLeasesAreRemoved(t *testing.T) {
 		t.Errorf("%+v", rep)
 	}
 }
+
+// S5: the group of the locks has no record of a direct acquire, and still takes back all of its locks.
+func TestS5DirectGrantIsTakenBackAsAWhole(t *testing.T) {
+	h := newHomeRig(t)
+	prepare := h.preparing(1, 5, "x", 0, false)
+	prepare.GetPrepare().LeaseStays = true
+	h.finish(1, 5, "x", h.do(prepare).result.Grants[0].Token)
+	id, cmd := h.remoteLeaseID(1), h.acquire(1, "y", 0, 0)
+	a := cmd.GetAcquire()
+	a.Lease, a.LockGroupDecision, a.Locks = id[:], 40, append(a.Locks, &leasepb.LockRequest{Namespace: "jobs", Lock: "z", Permits: 1})
+	rep, cancel := h.serve(cmd)
+	cancel()
+	h.commit()
+	h.pass(0)
+	if held := h.s.State.Stats().HeldLocks; len(rep.result.GetGrants()) != 2 || held != 1 {
+		t.Errorf("answered %v, and %d locks are held", rep.result, held)
+	}
+}

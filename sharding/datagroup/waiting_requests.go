@@ -154,16 +154,19 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, answers []
 // effect (R27). A grant with an idempotency key stays, because the client can retry.
 func (q *waitingRequests) cancelIfGone(r *leasepb.Result, at lease.WaitingAttempt, isClientGone bool, grantedAt time.Duration) {
 	l, timeout := q.leader, q.leader.shard.config.ElectionTimeout
-	if r.HasIdempotencyKey || len(r.Grants) > 1 && l.shard.State.Format() < lease.SessionFormat {
-		return // without a session, the Cancel would find only one of the locks
-	}
 	at.Lease, at.Namespace, at.Lock = lease.IDFromBytes(r.Lease), r.Grants[0].Namespace, r.Grants[0].Lock
+	// A direct acquire has no record here, nor has a request of v0.2.0. The Cancel names their locks.
+	cancel, byNamespace := cancelCommand(at, goneReason(isClientGone)), lease.UndoGrant(r, false, 0)
+	cancel.GetCancel().OtherLocks, cancel.GetCancel().ForLockGroup = byNamespace[0].GetCancel().OtherLocks, !l.shard.State.OwnsHash(at.Lease.HomeHash())
+	if r.HasIdempotencyKey || len(byNamespace) > 1 && l.shard.State.Format() < lease.SessionFormat {
+		return
+	}
 	var check func()
 	check = func() {
 		switch isGone := isClientGone || q.isUnreachable(at.Attempt.Boot); {
 		case l.now-grantedAt > lease.KeyRetention/2: // the group must still remember a later send
 		case isGone && l.openEntries.cancels < maxCancels:
-			l.proposeCancel(cancelCommand(at, goneReason(isClientGone)), func(err error) {
+			l.proposeCancel(cancel, func(err error) {
 				if err != nil {
 					l.scheduleTask(proposalRetryPause, check)
 				}

@@ -29,9 +29,9 @@ func (j *BlockingQuery) judge(now time.Duration, s *search, t Target, answer any
 // PollInterval is the pause between two queries to a leader that does not let them wait.
 const PollInterval = 200 * time.Millisecond
 
-func (j *BlockingQuery) leave(now time.Duration, why leaving, open bool, t Target) (job, time.Duration) {
+func (j *BlockingQuery) leave(now time.Duration, why leaving, open bool) (job, time.Duration) {
 	if why.gone || errors.Is(why.err, ErrStopping) {
-		return j.QueryRequest.leave(now, why, open, t)
+		return j.QueryRequest.leave(now, why, open)
 	}
 	j.Query = j.ImmediateQuery
 	return &j.QueryRequest, now + AnswerTimeout

@@ -24,6 +24,9 @@ const (
 	settleWithin  = 1400 * time.Millisecond
 	// GoneWithin is how long a queue entry is followed after its client has disconnected.
 	GoneWithin = 10 * time.Second
+	// maxRepeatDelay is how long after its wait a process relies on the group to remember a request
+	// (R27). Only a pause of the process takes so long.
+	maxRepeatDelay = lease.KeyRetention / 2
 )
 
 // command is the job of a client's command. The group remembers its outcome under its Idempotency-Key
@@ -205,7 +208,7 @@ func (j *command) noteHeard(group consensus.GroupID) {
 
 // takeResult takes the result of the command, and tells whether it is the answer.
 func (j *command) takeResult(s *search, r *leasepb.Result) bool {
-	if j.result = r; j.mayHaveBeenGranted(r) {
+	if j.result = r; j.mayHaveEffect(r) {
 		s.endErr = api.ErrOutcomeUnknown
 		return false
 	}
@@ -217,16 +220,16 @@ func (j *command) takeResult(s *search, r *leasepb.Result) bool {
 	return j.isVerified(s)
 }
 
-// mayHaveBeenGranted tells whether an earlier send of a refused command may have got locks or a lease.
-// A client with a key is told that they have ended; other clients have never heard of them.
-func (j *command) mayHaveBeenGranted(r *leasepb.Result) bool {
+// mayHaveEffect tells whether an earlier send of a refused command may have taken effect. A client with
+// a key is told that its grant has ended; other clients have never heard of it.
+func (j *command) mayHaveEffect(r *leasepb.Result) bool {
 	switch {
 	case r.Code == leasepb.Code_OK || j.hasClientKey || !j.isUnknown:
 		return false
 	case j.isDirectUnknown: // only the group of the locks knows that others have them
 		return !slices.ContainsFunc(r.BlockingLocks, func(v *leasepb.LockView) bool { return !v.Reserved })
-	case r.Code == leasepb.Code_LEASE_NOT_FOUND:
-		return j.cmd.Key != nil && (j.acquire.GetOneShot() != nil || j.cmd.GetCreateLease() != nil)
+	case j.cmd.Key != nil && (j.acquire == nil || j.acquire.OneShot != nil): // a random key keeps no earlier send from coming late
+		return r.Code == leasepb.Code_LEASE_NOT_FOUND || r.Code == leasepb.Code_NOT_HOLDER
 	}
 	return r.Code == leasepb.Code_NOT_HOLDER && j.acquire != nil
 }
@@ -269,7 +272,7 @@ func (j *command) canBeDirect(t *Topology) bool {
 }
 
 // leave implements job. A numbered acquire that may have been applied is cancelled.
-func (j *command) leave(now time.Duration, why leaving, open bool, _ Target) (then job, until time.Duration) {
+func (j *command) leave(now time.Duration, why leaving, open bool) (then job, until time.Duration) {
 	if open {
 		j.noteLostAnswer()
 	}
@@ -312,7 +315,7 @@ func (j *cancellation) judge(now time.Duration, s *search, t Target, answer any,
 	switch {
 	case r.GetCode() == leasepb.Code_RESERVED || len(r.GetGrants()) > 0:
 		err = ErrLeaderChanged // a leader would have continued the Cancel
-	case r.GetCancelled():
+	case r.GetCancelled() && now < j.of.waitEnd+maxRepeatDelay:
 		j.of.err = j.why
 	}
 	return j.Message.judge(now, s, t, answer, err)
@@ -358,7 +361,7 @@ func (j *QueryRequest) judge(now time.Duration, s *search, t Target, answer any,
 	return false
 }
 
-func (j *QueryRequest) leave(_ time.Duration, why leaving, open bool, _ Target) (job, time.Duration) {
+func (j *QueryRequest) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
 	j.Err = unknownOrError(j.isUnknown || open && j.changes(), why.err)
 	return nil, 0
 }

@@ -49,7 +49,7 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 	if j.judge(0, s, Target{Node: here, Term: 1}, replay, nil) || s.group == ring.GroupForHash(home) {
 		t.Fatal("the other group was not asked about the lease")
 	}
-	if then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true, Target{Node: here, Term: 1}); then != nil {
+	if then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true); then != nil {
 		t.Error("there is nothing to undo")
 	}
 	if _, err := j.answer(); !errors.Is(err, api.ErrOutcomeUnknown) {
@@ -112,7 +112,7 @@ func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{latest: time.Hour}
 		j.isDirect, j.acquire.Locks = wasGranted, []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
 		j.question(0, Target{})
-		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true, Target{})
+		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true)
 		if then == nil {
 			t.Fatal("the acquire is not cancelled")
 		}
@@ -170,6 +170,11 @@ func TestR27NoRepeatAfterALongPause(t *testing.T) {
 	leader.Term++
 	if a := e.Step(lease.KeyRetention, leader, RequestEvent{Answered: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
 		t.Errorf("%+v, %v", a, j.err)
+	}
+	j = newCommand(routingCore(nil), withLease(0), 0)
+	cancel, _ := j.leave(lease.KeyRetention, leaving{err: ErrNoAnswer}, true)
+	if cancel.judge(lease.KeyRetention, &e.search, Target{}, &leasepb.Result{Cancelled: true}, nil); !errors.Is(j.err, api.ErrOutcomeUnknown) {
+		t.Errorf("an acquire that the group does not know any more: %v", j.err)
 	}
 }
 

@@ -77,7 +77,7 @@ func (b *KeepaliveBatch) judge(now time.Duration, s *search, t Target, answer an
 }
 
 // leave implements job.
-func (b *KeepaliveBatch) leave(_ time.Duration, why leaving, open bool, _ Target) (job, time.Duration) {
+func (b *KeepaliveBatch) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
 	b.FailRemaining(unknownOrError(b.outcomeUnknown || open, why.err))
 	return nil, 0
 }

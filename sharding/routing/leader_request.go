@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"lockd/consensus"
-	"lockd/lease"
 )
 
 // LeaderRequest is a request on its way to the leader of a group. It chooses the node to
@@ -35,10 +34,10 @@ type job interface {
 	// judge takes an answer and tells whether the job is done. If not, it has passed the
 	// reason to the search.
 	judge(now time.Duration, s *search, t Target, answer any, err error) (done bool)
-	// leave is called when there will be no answer, with the reason. open tells that t
+	// leave is called when there will be no answer, with the reason. open tells that a replica
 	// was asked and may still carry out the question. leave returns a job that cleans up
 	// before the request ends, and its time limit, or nil.
-	leave(now time.Duration, why leaving, open bool, t Target) (then job, until time.Duration)
+	leave(now time.Duration, why leaving, open bool) (then job, until time.Duration)
 }
 
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
@@ -113,7 +112,7 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 	switch {
 	case err != nil:
 		return e.leave(now, st, leaving{err: err})
-	case now > e.limit+lease.KeyRetention/2: // after such a pause of the process, the group may have forgotten the request (R27)
+	case now > e.limit+maxRepeatDelay:
 		return e.leave(now, st, leaving{err: ErrNoAnswer})
 	case t.Node == 0:
 		return RequestAction{Seek: true, Until: again}
@@ -124,7 +123,7 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 
 // leave ends the request, or gives it a job that cleans up first.
 func (e *LeaderRequest) leave(now time.Duration, st consensus.ReplicaStatus, why leaving) RequestAction {
-	then, until := e.job.leave(now, why, e.asking, e.target)
+	then, until := e.job.leave(now, why, e.asking)
 	if then == nil {
 		return RequestAction{Done: true}
 	}

@@ -64,7 +64,7 @@ func (m *Message) Failure() error {
 }
 
 // leave implements job.
-func (m *Message) leave(_ time.Duration, why leaving, open bool, _ Target) (job, time.Duration) {
+func (m *Message) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
 	m.Err, m.MaybeDone = why.err, m.MaybeDone || open
 	return nil, 0
 }

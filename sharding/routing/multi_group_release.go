@@ -245,10 +245,10 @@ func (j *multiGroupRelease) mergedResult() (*leasepb.Result, error) {
 }
 
 // leave implements job.
-func (j *multiGroupRelease) leave(now time.Duration, why leaving, open bool, t Target) (job, time.Duration) {
+func (j *multiGroupRelease) leave(now time.Duration, why leaving, open bool) (job, time.Duration) {
 	j.err = why.err
 	if j.currentRequest != nil {
-		j.currentRequest.leave(now, why, open, t)
+		j.currentRequest.leave(now, why, open)
 		_, j.err = j.currentResult()
 	}
 	j.err = unknownOrError(j.anyReleased, j.err)
