@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/etcd/raft/v3"
 	"go.etcd.io/etcd/raft/v3/raftpb"
+
+	"lockd/consensus/storage"
 )
 
 // A replica does not campaign before it has applied all entries that it knows to be
@@ -28,6 +30,9 @@ type postponedTransfer struct {
 type campaignState struct {
 	postponedTransfer postponedTransfer
 	tickedCommits     tickedCommits
+	// Format 4: v0.2.0 deleted replicas and started them again under the same id. tombstone is the
+	// end of the deleted log. A candidate with a worse log gets no vote here, not even this replica.
+	tombstone storage.EntryID
 }
 
 // mayCampaign reports whether this replica may start an election. It is also true for a
@@ -35,6 +40,19 @@ type campaignState struct {
 func (r *Replica) mayCampaign() bool {
 	st := r.rawNode.BasicStatus()
 	return st.RaftState == raft.StateLeader || r.applied.Index == st.Commit && !r.isBehindTombstone()
+}
+
+func (r *Replica) isBehindTombstone() bool {
+	if r.campaign.tombstone.Index == 0 {
+		return false
+	}
+	term, err := r.log.Term(r.log.lastIndex)
+	return err != nil || r.campaign.tombstone.IsAfter(storage.EntryID{Index: r.log.lastIndex, Term: term})
+}
+
+func (r *Replica) isCandidateBehindTombstone(m *raftpb.Message) bool {
+	return (m.Type == raftpb.MsgVote || m.Type == raftpb.MsgPreVote) &&
+		r.campaign.tombstone.IsAfter(storage.EntryID{Index: m.Index, Term: m.LogTerm}) && r.isBehindTombstone()
 }
 
 // mayTakeOver reports whether this replica may follow a MsgTimeoutNow at once. The
@@ -61,7 +79,7 @@ const maxTransferSilence = 3
 // asked to take over until it leads, the group accepts no proposals. If the node does not
 // answer, that takes an election timeout.
 func (r *Replica) canTakeOver(now time.Duration, p *PeerProgress) bool {
-	at, ok := r.contacts.caughtUpAt[uint64(p.Node)]
+	at, ok := r.contacts.caughtUpAt[p.raftID]
 	return ok && now-at <= maxTransferSilence*r.config.Heartbeat && !r.isRemoving(p.Node) && p.HasCaughtUp
 }
 

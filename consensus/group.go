@@ -33,6 +33,7 @@ type ReplicaStatus struct {
 	// applied. They are empty until it has its first snapshot. While several members change
 	// together, Voters has the old and the new ones.
 	Voters, Learners []NodeID
+	ReplicaIDs       []uint64 // the ReplicaID of each voter and learner
 	// IsChangingMembers is set while a MemberChange is under way, as far as this replica
 	// knows. The leader refuses another one until then.
 	IsChangingMembers bool
@@ -40,7 +41,7 @@ type ReplicaStatus struct {
 
 func (s ReplicaStatus) Equal(o ReplicaStatus) bool {
 	return s.Leader == o.Leader && s.Term == o.Term && s.IsLeading == o.IsLeading && s.IsChangingMembers == o.IsChangingMembers &&
-		slices.Equal(s.Voters, o.Voters) && slices.Equal(s.Learners, o.Learners)
+		slices.Equal(s.Voters, o.Voters) && slices.Equal(s.Learners, o.Learners) && slices.Equal(s.ReplicaIDs, o.ReplicaIDs)
 }
 
 // Group is this node's replica of one raft group: the goroutine that owns the Replica and

@@ -102,6 +102,7 @@ func (s listSnapshot) Encode(w io.Writer) error {
 // testNode is one replica with a store that the test can slow down.
 type testNode struct {
 	id            NodeID
+	number        uint32 // of the replica
 	r             *Replica
 	sm            *listMachine
 	store         *memstore.Store
@@ -153,16 +154,12 @@ func (n *testNet) add(id NodeID, voters []NodeID) *testNode {
 	return node
 }
 
-// join starts a node that is not a member yet. It has an empty store, or the store that
-// an earlier replica with this id has left.
+// join starts a node with an empty store that is not a member yet.
 func (n *testNet) join(id NodeID) *testNode {
 	n.t.Helper()
-	node := n.nodes[id]
-	if node == nil {
-		node = &testNode{id: id, store: memstore.New()}
-		n.nodes[id] = node
-		n.order = append(n.order, id)
-	}
+	node := &testNode{id: id, store: memstore.New()}
+	n.nodes[id] = node
+	n.order = append(n.order, id)
 	n.start(node)
 	return node
 }
@@ -173,7 +170,7 @@ func (n *testNet) start(node *testNode) {
 	var err error
 	node.sm = &listMachine{}
 	node.r, err = OpenReplica(ReplicaConfig{
-		Node: node.id, Boot: 7, Group: 1, StateMachine: node.sm, Store: node.store,
+		ID: NewReplicaID(node.id, node.number), Boot: 7, Group: 1, StateMachine: node.sm, Store: node.store,
 		Heartbeat: testTick, ElectionTimeout: testElection * testTick, SnapshotBytes: n.snapshot, KeptEntries: keptEntries, ReplayBounds: n.replay,
 		Now: func() time.Duration { return n.now }, Logger: zerolog.Nop(),
 	})
@@ -248,7 +245,7 @@ func (n *testNet) deliver() {
 // pass delivers one message. It returns false if the message is lost.
 func (n *testNet) pass(from *testNode, m raftpb.Message) bool {
 	n.t.Helper()
-	to := n.nodes[NodeID(m.To)]
+	to := n.nodes[NodeOf(m.To)]
 	if to == nil || n.drop != nil && n.drop(m) {
 		return false
 	}
@@ -291,7 +288,7 @@ func (n *testNet) copySnapshot(from, to *testNode, m raftpb.Message) {
 	_, err = io.Copy(dst, src)
 	n.must(err)
 	n.must(dst.Close())
-	n.turn(from.id, func(r *Replica) { r.ReportSnapshot(to.id, true) })
+	n.turn(from.id, func(r *Replica) { r.ReportSnapshot(ReplicaID(m.To), true) })
 }
 
 // tick advances the time by one heartbeat interval, and ticks the named nodes, or all if
@@ -311,7 +308,7 @@ func (n *testNet) elect(id NodeID) {
 	n.t.Helper()
 	for range 3 {
 		node := n.nodes[id]
-		now := raftpb.Message{Type: raftpb.MsgTimeoutNow, From: uint64(id), To: uint64(id), Term: node.r.rawNode.BasicStatus().Term}
+		now := raftpb.Message{Type: raftpb.MsgTimeoutNow, From: node.r.id, To: node.r.id, Term: node.r.rawNode.BasicStatus().Term}
 		n.turn(id, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{now}) })
 		n.deliver()
 		if node.sm.leads != 0 {
@@ -350,7 +347,7 @@ func (n *testNet) query(id NodeID, q string) *outcome {
 // isolate drops all messages from and to the named nodes.
 func isolate(ids ...NodeID) func(m raftpb.Message) bool {
 	return func(m raftpb.Message) bool {
-		return slices.Contains(ids, NodeID(m.From)) || slices.Contains(ids, NodeID(m.To))
+		return slices.Contains(ids, NodeOf(m.From)) || slices.Contains(ids, NodeOf(m.To))
 	}
 }
 

@@ -20,7 +20,7 @@ var jointCases = map[string]jointCase{
 	"one voter becomes three": {1, []NodeID{2, 3}, promote(2, 3), []NodeID{1, 2, 3}},
 	"a voter is replaced":     {3, []NodeID{4}, MemberChange{Promote: []NodeID{4}, Remove: []NodeID{3}}, []NodeID{1, 2, 4}},
 	"three voters become one": {3, nil, remove(2, 3), []NodeID{1}},
-	"a voter learns instead":  {3, []NodeID{4}, MemberChange{Promote: []NodeID{4}, AddLearners: []NodeID{3}}, []NodeID{1, 2, 4}},
+	"a voter learns instead":  {3, []NodeID{4}, MemberChange{Promote: []NodeID{4}, AddLearners: []ReplicaID{3}}, []NodeID{1, 2, 4}},
 }
 
 // begin makes the group of c, in which the learners have caught up, and asks for the change.
@@ -72,7 +72,7 @@ func TestChangeOfOneMemberNeedsNoJointConfiguration(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
 	n.change(1, addLearner(4))
-	n.change(1, MemberChange{AddLearners: []NodeID{4}, Remove: []NodeID{9}}) // node 9 is no member
+	n.change(1, MemberChange{AddLearners: []ReplicaID{4}, Remove: []NodeID{9}}) // node 9 is no member
 	n.settle(n.caughtUp(1, 2, 3), "all have the change")
 	n.mustChange(1, remove(3))
 	for i := n.nodes[1].r.log.firstIndex; i <= n.nodes[1].r.log.lastIndex; i++ {

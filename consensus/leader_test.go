@@ -343,7 +343,7 @@ func TestOpenReplica(t *testing.T) {
 	store := memstore.New()
 	open := func(store storage.Store) (*Replica, error) {
 		return OpenReplica(ReplicaConfig{
-			Node: 1, Group: 4, InitialVoters: []NodeID{1, 2, 3}, StateMachine: &listMachine{}, Store: store,
+			ID: 1, Group: 4, InitialVoters: []NodeID{1, 2, 3}, StateMachine: &listMachine{}, Store: store,
 			Heartbeat: testTick, ElectionTimeout: testElection * testTick, SnapshotBytes: 1 << 20, Now: func() time.Duration { return 0 }, Logger: zerolog.Nop(),
 		})
 	}

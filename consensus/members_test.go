@@ -11,8 +11,6 @@ import (
 
 	"go.etcd.io/etcd/raft/v3/raftpb"
 
-	"lockd/consensus/storage"
-	"lockd/consensus/storage/memstore"
 	"lockd/consensus/transport"
 )
 
@@ -76,6 +74,18 @@ func (c *liveCluster) change(group GroupID, change MemberChange) {
 	})
 }
 
+// replace deletes a stopped replica, and adds a new one on its node as a learner.
+func (c *liveCluster) replace(group GroupID, node NodeID) {
+	c.t.Helper()
+	id, n := NewReplicaID(node, 1), c.nodes[node]
+	c.replicaIDs = map[NodeID]map[GroupID]ReplicaID{node: {group: id}}
+	dropErr := n.Node.store.DropGroup(uint64(group))
+	if _, err := n.StartReplica(group, id, nil, &listMachine{}); err != nil || dropErr != nil {
+		c.t.Fatal(dropErr, err)
+	}
+	c.change(group, MemberChange{AddLearners: []ReplicaID{id}})
+}
+
 // has reports whether a replica has applied a proposal.
 func (c *liveCluster) has(id NodeID, group GroupID, data string) bool {
 	g := c.nodes[id].Group(group)
@@ -111,7 +121,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	// Two nodes leave the group. One dies and is replaced.
 	for _, id := range []NodeID{5, 4} {
 		c.change(group, remove(id))
-		if err := c.nodes[id].RemoveReplica(group); err != nil {
+		if err := c.nodes[id].StopReplica(group); err != nil {
 			t.Fatal(err)
 		}
 		if c.nodes[id].Group(group) != nil {
@@ -122,10 +132,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	dead := NodeID(2)
 	c.stop(dead)
 	c.mustPropose(group, "one is dead")
-	if _, err := c.nodes[5].StartReplica(group, nil, &listMachine{}); err != nil {
-		t.Fatal(err)
-	}
-	c.change(group, addLearner(5)) // the node joins again
+	c.replace(group, 5)
 	c.change(group, promote(5))
 	c.change(group, remove(dead))
 	m := c.leader(group).Status()
@@ -177,7 +184,7 @@ func TestRemovedGroupIsGone(t *testing.T) {
 	n := c.nodes[id]
 	c.change(1, remove(id))
 	g := n.Group(1)
-	if err := n.RemoveReplica(1); err != nil {
+	if err := n.StopReplica(1); err != nil {
 		t.Fatal(err)
 	}
 	// Requests to the stopped group fail.
@@ -190,16 +197,6 @@ func TestRemovedGroupIsGone(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	stored := func() []GroupID {
-		ids, err := c.nodes[id].StoredGroups()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return ids
-	}
-	if got := stored(); !slices.Equal(got, []GroupID{0, 2}) {
-		t.Errorf("the store has groups %v", got)
-	}
 	// R21: a late message does not create the replica again.
 	(*transportHandler)(n.Node).ReceiveMessages(uint64(stays), []transport.GroupMessage{
 		{Group: 1, Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: uint64(stays), To: uint64(id), Term: 99}},
@@ -207,60 +204,16 @@ func TestRemovedGroupIsGone(t *testing.T) {
 	if n.Group(1) != nil {
 		t.Error("a message created the replica again")
 	}
-	if err := n.RemoveReplica(1); err != nil {
+	if err := n.StopReplica(1); err != nil {
 		t.Errorf("once more: %v", err)
 	}
-	if err := n.RemoveReplica(77); err != nil {
+	if err := n.StopReplica(77); err != nil {
 		t.Errorf("one that never was: %v", err)
 	}
 	c.mustPropose(1, "without it")
-	c.stop(id)
-	c.start(id, nil) // the initial voters must be ignored now
-	if got := stored(); !slices.Equal(got, []GroupID{0, 2}) {
-		t.Errorf("after a restart the store has groups %v", got)
-	}
-	if st := c.nodes[id].Group(1).Status(); len(st.Voters) > 0 || st.Term == 0 {
-		t.Errorf("the replica that was added again: %+v", st)
-	}
-	c.change(1, addLearner(id))
+	c.replace(1, id)
 	c.change(1, promote(id))
 	c.await("it has all", func() bool { return c.has(id, 1, "without it") })
-}
-
-// A node that crashed before it deleted a removed replica can delete it without starting
-// it.
-func TestStoppedReplicaIsRemoved(t *testing.T) {
-	store := memstore.New()
-	if _, err := CreateInitialState(5, []NodeID{1, 2, 3}, (&listMachine{}).Snapshot(), store); err != nil {
-		t.Fatal(err)
-	}
-	part := storage.GroupWrite{Group: 5, HardState: raftpb.HardState{Term: 4, Vote: 2, Commit: 1}, Entries: []raftpb.Entry{{Index: 2, Term: 3}}}
-	if err := store.Write([]storage.GroupWrite{part}, true); err != nil {
-		t.Fatal(err)
-	}
-	for _, failAt := range []memstore.Failpoint{memstore.BeforeWrite, memstore.BeforeSync} {
-		store.InjectFaults(func(op memstore.Failpoint) error {
-			if op == failAt {
-				return errors.New("power fails")
-			}
-			return nil
-		})
-		if err := DropReplica(store, 5); err == nil {
-			t.Fatal("no error")
-		}
-		store = store.Crash(0)
-		if st := store.DurableState(5); st.LastIndex != 2 || st.Snapshot.Index != 1 || st.HardState.Commit != 1 {
-			t.Fatalf("after a crash there is a part of it: %+v", st)
-		}
-	}
-	if err := DropReplica(store, 5); err != nil {
-		t.Fatal(err)
-	}
-	store = store.Crash(0)
-	want := storage.GroupState{Group: 5, FirstIndex: 1, HardState: raftpb.HardState{Term: 4, Vote: 2}, TombstoneEntry: storage.EntryID{Index: 2, Term: 3}}
-	if st := store.DurableState(5); fmt.Sprint(st) != fmt.Sprint(want) {
-		t.Errorf("it leaves %+v", st)
-	}
 }
 
 func TestRemovedNodeIsRefusedWithAReason(t *testing.T) {

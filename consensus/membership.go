@@ -22,17 +22,17 @@ const maxPromotionLag = 1024
 // configuration, an election and a commit need a quorum of the old voters and one of the new
 // voters. A node is named at most once.
 type MemberChange struct {
-	AddLearners []NodeID // get the log and have no vote; a voter among them loses its vote
-	Promote     []NodeID // learners that become voters
+	AddLearners []ReplicaID // get the log and have no vote; a voter among them loses its vote
+	Promote     []NodeID    // learners that become voters
 	// Remove has voters and learners that leave the group. Their replicas run until
-	// Node.RemoveReplica.
+	// Node.StopReplica.
 	Remove []NodeID
 }
 
 func (c MemberChange) String() string {
 	var parts []string
 	for _, n := range c.AddLearners {
-		parts = append(parts, fmt.Sprintf("add node %d as a learner", n))
+		parts = append(parts, fmt.Sprintf("add node %d as a learner", NodeOf(n)))
 	}
 	for _, n := range c.Promote {
 		parts = append(parts, fmt.Sprintf("promote node %d", n))
@@ -81,6 +81,9 @@ var (
 	// change is based.
 	ErrMembersChanged = errors.New("the group's members have changed meanwhile: look at them before another change")
 
+	// ErrOtherReplica means that another replica of the new learner's node is a member.
+	ErrOtherReplica = errors.New("another replica of the node is a member of the group: remove that one first")
+
 	// ErrUnknownChange means that the change names no node, node 0, or a node twice.
 	ErrUnknownChange = errors.New("the membership change names no node, or a node twice")
 )
@@ -88,7 +91,8 @@ var (
 // membershipState has the members of a group and the change that is under way.
 type membershipState struct {
 	voters    []NodeID // in a joint configuration, those of both halves
-	learners  []NodeID // voters and learners are replaced, never changed
+	learners  []NodeID
+	raftIDs   []uint64 // of voters and learners; the three lists are replaced, never changed
 	confState raftpb.ConfState
 
 	queuedChanges []MemberChangeRequest
@@ -239,26 +243,29 @@ func (r *Replica) abandonMemberChange() {
 // the change must be refused. No other change is under way, so the result is still valid when
 // this one is applied.
 func (r *Replica) checkMemberChange(now time.Duration, c MemberChange) (steps []raftpb.ConfChangeSingle, err error) {
-	named := slices.Sorted(slices.Values(slices.Concat(c.AddLearners, c.Promote, c.Remove)))
+	named := slices.Sorted(slices.Values(slices.Concat(toNodeIDs(c.AddLearners), c.Promote, c.Remove)))
 	if len(named) == 0 || named[0] == 0 || len(slices.Compact(slices.Clone(named))) < len(named) {
 		return nil, ErrUnknownChange
 	}
-	if slices.Contains(c.AddLearners, NodeID(r.id)) || slices.Contains(c.Remove, NodeID(r.id)) {
+	if slices.Contains(c.AddLearners, ReplicaID(r.id)) || slices.Contains(c.Remove, NodeOf(r.id)) {
 		return nil, ErrRemovesLeader
 	}
 	voters := slices.Clone(r.members.voters)
-	add := func(t raftpb.ConfChangeType, n NodeID) {
-		steps = append(steps, raftpb.ConfChangeSingle{Type: t, NodeID: uint64(n)})
-		voters = slices.DeleteFunc(voters, func(v NodeID) bool { return v == n })
+	add := func(t raftpb.ConfChangeType, id uint64) {
+		steps = append(steps, raftpb.ConfChangeSingle{Type: t, NodeID: id})
+		voters = slices.DeleteFunc(voters, func(v NodeID) bool { return v == NodeOf(id) })
 	}
-	for _, n := range c.AddLearners {
-		if !slices.Contains(r.members.learners, n) {
-			add(raftpb.ConfChangeAddLearnerNode, n)
+	for _, id := range c.AddLearners {
+		if known := r.raftIDOf(NodeOf(id)); known != uint64(id) && r.isMember(known) {
+			return nil, ErrOtherReplica
+		}
+		if !slices.Contains(r.members.learners, NodeOf(id)) {
+			add(raftpb.ConfChangeAddLearnerNode, uint64(id))
 		}
 	}
 	for _, n := range c.Remove {
 		if slices.Contains(r.members.voters, n) || slices.Contains(r.members.learners, n) {
-			add(raftpb.ConfChangeRemoveNode, n)
+			add(raftpb.ConfChangeRemoveNode, r.raftIDOf(n))
 		}
 	}
 	for _, n := range c.Promote {
@@ -271,7 +278,7 @@ func (r *Replica) checkMemberChange(now time.Duration, c MemberChange) (steps []
 		if err := r.checkLearner(now, n); err != nil {
 			return nil, err
 		}
-		add(raftpb.ConfChangeAddNode, n)
+		add(raftpb.ConfChangeAddNode, r.raftIDOf(n))
 		voters = append(voters, n)
 	}
 	return steps, r.checkNewVoters(now, voters)
@@ -339,11 +346,11 @@ func (r *Replica) refuseChanges(err error) {
 func (r *Replica) isRemoving(node NodeID) bool {
 	if r.members.pendingIndex > r.applied.Index {
 		c := r.members.pendingChange
-		if slices.Contains(c.Remove, node) || slices.Contains(c.AddLearners, node) {
+		if slices.Contains(c.Remove, node) || slices.Contains(toNodeIDs(c.AddLearners), node) {
 			return true
 		}
 	}
-	return !slices.Contains(r.members.confState.Voters, uint64(node))
+	return !slices.Contains(r.members.confState.Voters, r.raftIDOf(node))
 }
 
 func (r *Replica) setConfState(c raftpb.ConfState) {
@@ -353,23 +360,25 @@ func (r *Replica) setConfState(c raftpb.ConfState) {
 		voters = slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Voters, c.VotersOutgoing))))
 	}
 	r.members.voters, r.members.learners = toNodeIDs(voters), toNodeIDs(c.Learners)
+	r.members.raftIDs = slices.Concat(voters, c.Learners)
 	isGone := func(id uint64, _ time.Duration) bool { return !r.isMember(id) }
-	// If a node is added again, its earlier answers must not count.
+	// If a replica becomes a member again, its earlier answers must not count.
 	maps.DeleteFunc(r.contacts.lastResponseAt, isGone)
 	maps.DeleteFunc(r.contacts.caughtUpAt, isGone)
 }
 
-func (r *Replica) isMember(id uint64) bool {
-	return slices.Contains(r.members.voters, NodeID(id)) || slices.Contains(r.members.learners, NodeID(id))
-}
+func (r *Replica) isMember(id uint64) bool { return slices.Contains(r.members.raftIDs, id) }
+
+// raftIDOf returns the id of the member on a node. A group has at most one there.
+func (r *Replica) raftIDOf(node NodeID) uint64 { return uint64(ReplicaOn(node, r.members.raftIDs)) }
 
 // tellRemovedMembers sends their removal to the members that an applied change has removed.
 // raft sends them nothing more, and may have announced the commit before the change was
 // durable here. before is the progress before the change.
 func (r *Replica) tellRemovedMembers(before []PeerProgress) {
 	for _, p := range before {
-		if !r.isMember(uint64(p.Node)) {
-			r.tellRemovedMember(uint64(p.Node), p.MatchIndex)
+		if !r.isMember(p.raftID) {
+			r.tellRemovedMember(p.raftID, p.MatchIndex)
 		}
 	}
 }
@@ -413,17 +422,20 @@ func (r *Replica) CheckMembers() (checked bool, err error) {
 	return true, nil
 }
 
-func toNodeIDs(ids []uint64) []NodeID {
+// toNodeIDs returns the nodes of replicas, in ascending order.
+func toNodeIDs[ID ReplicaID | uint64](ids []ID) []NodeID {
 	list := make([]NodeID, len(ids))
 	for i, id := range ids {
-		list[i] = NodeID(id)
+		list[i] = NodeOf(id)
 	}
+	slices.Sort(list)
 	return list
 }
 
 // PeerProgress is the progress of a member, as the leader of its group knows it.
 type PeerProgress struct {
 	Node           NodeID
+	raftID         uint64
 	MatchIndex     uint64 // the member has the log up to this index
 	EntriesBehind  uint64 // the member may lack this many entries of the leader's log
 	RecentlyActive bool   // the member has answered within an election timeout
@@ -436,7 +448,7 @@ type PeerProgress struct {
 	CanTakeOver   bool // the member is a voter that could lead at once
 }
 
-// Progress returns the progress of the other members, in the order of their ids, or nil
+// Progress returns the progress of the other members, in the order of their raft ids, or nil
 // if this replica does not lead.
 func (r *Replica) Progress(now time.Duration) []PeerProgress { return r.appendProgress(now, nil) }
 
@@ -450,7 +462,7 @@ func (r *Replica) appendProgress(now time.Duration, list []PeerProgress) []PeerP
 			return
 		}
 		p := PeerProgress{
-			Node: NodeID(id), MatchIndex: pr.Match, EntriesBehind: r.log.lastIndex - min(pr.Match, r.log.lastIndex), RecentlyActive: r.isRecentlyActive(now, id),
+			Node: NodeOf(id), raftID: id, MatchIndex: pr.Match, EntriesBehind: r.log.lastIndex - min(pr.Match, r.log.lastIndex), RecentlyActive: r.isRecentlyActive(now, id),
 			IsReplicating: pr.State == tracker.StateReplicate,
 		}
 		p.HasCaughtUp = r.checkCaughtUp(&p) == nil

@@ -12,9 +12,15 @@ import (
 	"lockd/consensus/storage"
 )
 
-func addLearner(nodes ...NodeID) MemberChange { return MemberChange{AddLearners: nodes} }
-func promote(nodes ...NodeID) MemberChange    { return MemberChange{Promote: nodes} }
-func remove(nodes ...NodeID) MemberChange     { return MemberChange{Remove: nodes} }
+func addLearner(nodes ...NodeID) (c MemberChange) {
+	for _, n := range nodes {
+		c.AddLearners = append(c.AddLearners, ReplicaID(n))
+	}
+	return c
+}
+
+func promote(nodes ...NodeID) MemberChange { return MemberChange{Promote: nodes} }
+func remove(nodes ...NodeID) MemberChange  { return MemberChange{Remove: nodes} }
 
 // changed is the result of a membership change.
 type changed struct {
@@ -93,14 +99,18 @@ func (n *testNet) grow(leader, id NodeID) {
 	n.mustChange(leader, promote(id))
 }
 
-// destroy removes a replica as Node.RemoveReplica does.
-func (n *testNet) destroy(id NodeID) {
+// replace deletes the replica of a node, and starts its next one.
+func (n *testNet) replace(id NodeID) {
 	n.t.Helper()
 	node := n.nodes[id]
-	n.flush(id)
-	node.r.Stop(n.now)
-	n.must(DropReplica(node.store, 1))
-	node.pendingWrites, node.sent = nil, nil
+	n.must(node.store.DropGroup(1))
+	node.number++
+	n.start(node)
+}
+
+// addPresent returns the change that adds the present replica of a node as a learner.
+func (n *testNet) addPresent(id NodeID) MemberChange {
+	return MemberChange{AddLearners: []ReplicaID{ReplicaID(n.nodes[id].r.id)}}
 }
 
 func (n *testNet) mustPropose(leader NodeID, data string) {
@@ -517,32 +527,16 @@ func TestJoiningReplicaCrashes(t *testing.T) {
 	}
 }
 
-// R21: a node that was removed and added again must not vote twice in one term.
-func TestR21RemovedReplicaKeepsItsVote(t *testing.T) {
+// R21: a new replica neither votes, nor follows, nor takes a snapshot in place of the deleted one.
+func TestR21MessagesForAnEarlierReplicaAreIgnored(t *testing.T) {
 	n := newTestNet(t, 3)
-	n.elect(1)
-	n.mustChange(1, remove(3))
-	n.deliver()
-	vote := func(from uint64) {
-		n.turn(3, func(r *Replica) {
-			r.handleMessages(n.now, []raftpb.Message{{Type: raftpb.MsgVote, From: from, To: 3, Term: 9, Index: 9, LogTerm: 8, Context: []byte("CampaignTransfer")}})
-		})
-	}
-	vote(2)
-	if sent := n.nodes[3].sent; len(sent) != 1 || sent[0].Reject {
-		t.Fatalf("it answers %+v: the test did not reach its intended case", sent)
-	}
-	n.destroy(3)
-	n.join(3)
-	vote(1)
-	for _, m := range n.nodes[3].sent {
-		if m.Type == raftpb.MsgVoteResp && !m.Reject {
-			t.Error("it votes a second time in the same term")
+	n.replace(3)
+	node := n.nodes[3]
+	for _, kind := range []raftpb.MessageType{raftpb.MsgPreVote, raftpb.MsgVote, raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap, raftpb.MsgTimeoutNow} {
+		n.pass(n.nodes[1], raftpb.Message{Type: kind, From: 1, To: 3, Term: 9, Index: 9, LogTerm: 8, Commit: 9, Snapshot: snapshotMessage(n.nodes[1].r.log.snapshot)})
+		if st := node.r.Status(); len(node.sent) > 0 || st.Term != 0 || node.r.RefusedMessages() > 0 {
+			t.Fatalf("%s: the replica has %+v, has refused %d messages, and sends %+v", kind, st, node.r.RefusedMessages(), node.sent)
 		}
-	}
-	vote(2) // the same vote may be repeated
-	if sent := n.nodes[3].sent; len(sent) == 0 || sent[len(sent)-1].Reject {
-		t.Errorf("it answers %+v", sent)
 	}
 }
 
@@ -562,11 +556,10 @@ func TestR21RemovedReplicasDoNotForgetWhatTheyAcknowledged(t *testing.T) {
 		for _, id := range []NodeID{4, 5} {
 			n.tick(1)
 			n.deliver()
-			n.destroy(id)
-			n.join(id)
+			n.replace(id)
 			n.drop = isolate(3, 4, 5)
 			if back {
-				n.mustChange(1, addLearner(id))
+				n.mustChange(1, n.addPresent(id))
 			}
 		}
 		n.drop = isolate(1, 2)
@@ -584,7 +577,7 @@ func TestR21RemovedReplicasDoNotForgetWhatTheyAcknowledged(t *testing.T) {
 		}
 		n.drop = nil
 		for _, id := range []NodeID{4, 5} {
-			n.mustChange(1, addLearner(id))
+			n.mustChange(1, n.addPresent(id))
 			n.settle(n.caughtUp(1, id), "it catches up")
 			n.mustChange(1, promote(id))
 		}
@@ -595,8 +588,8 @@ func TestR21RemovedReplicasDoNotForgetWhatTheyAcknowledged(t *testing.T) {
 	}
 }
 
-// R21: acknowledgements of the removed replica arrive late, and the leader takes them for
-// those of the new one. The new replica must still catch up.
+// R21: acknowledgements of the removed replica arrive late. The leader must not take them for
+// those of the new one.
 func TestR21LateAnswersOfARemovedReplica(t *testing.T) {
 	for _, late := range []raftpb.MessageType{raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
 		n := newTestNet(t, 3)
@@ -616,18 +609,14 @@ func TestR21LateAnswersOfARemovedReplica(t *testing.T) {
 		n.deliver()
 		n.drop = nil
 		n.mustChange(1, remove(3))
-		n.destroy(3)
-		n.join(3)
-		n.mustChange(1, addLearner(3))
-		n.tick(2) // the leader has not sent it anything yet
-		for range 3 {
-			n.turn(1, func(r *Replica) { r.handleMessages(n.now, kept) })
-			n.tick(1)
-			n.deliver()
+		n.replace(3)
+		n.drop = isolate(3)
+		n.mustChange(1, n.addPresent(3))
+		n.turn(1, func(r *Replica) { r.handleMessages(n.now, kept) })
+		if p := n.progressOf(1, 3); len(kept) == 0 || p.MatchIndex > 0 || p.RecentlyActive {
+			t.Fatalf("%+v after %d late answers", p, len(kept))
 		}
-		if p := n.progressOf(1, 3); late == raftpb.MsgAppResp && p.MatchIndex < 5 {
-			t.Fatalf("%+v: the test did not reach its intended case", p)
-		}
+		n.drop = nil
 		n.mustPropose(1, "after")
 		n.settle(n.caughtUp(1, 3), "it catches up")
 		n.mustChange(1, promote(3))
@@ -636,47 +625,32 @@ func TestR21LateAnswersOfARemovedReplica(t *testing.T) {
 	}
 }
 
-// R21: a snapshot from before the removal arrives late, and names the node as a voter.
-// The new replica must not campaign with it.
-func TestR21LateSnapshotForARemovedReplica(t *testing.T) {
+// R21: v0.2.0 has deleted a log that ended at entry 2, and has started the replica again under the
+// same id. A late snapshot has made it a voter.
+func TestR21TombstoneOfFormat4StillBinds(t *testing.T) {
 	n := newTestNet(t, 3)
-	n.elect(1)
-	n.mustPropose(1, "a")
-	n.settle(n.caughtUp(1, 2, 3), "all have all")
-	meta := n.nodes[1].r.log.snapshot // names node 3 as a voter
-	late := raftpb.Message{Type: raftpb.MsgSnap, From: 1, To: 3, Term: n.nodes[1].r.leadership.leadingTerm, Snapshot: snapshotMessage(meta)}
-	n.copySnapshot(n.nodes[1], n.nodes[3], late)
-	n.mustChange(1, remove(3))
-	n.settle(n.caughtUp(1, 2), "the rest has all")
-	n.destroy(3)
-	node := n.join(3)
-	n.copySnapshot(n.nodes[1], node, late)
+	node := n.nodes[3]
+	st := node.store.DurableState(1)
+	st.TombstoneEntry = storage.EntryID{Index: 2, Term: 2}
+	var err error
+	node.r, err = newReplica(node.r.config, st)
+	n.must(err)
 	n.drop = isolate(3)
-	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{late}) })
-	n.files(node)
-	if !node.r.isVoter() {
-		t.Fatal("it did not take the snapshot: the test did not reach its intended case")
-	}
-	term := node.r.rawNode.BasicStatus().Term
-	now := raftpb.Message{Type: raftpb.MsgTimeoutNow, From: 1, To: 3, Term: term}
-	n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{now}) })
+	n.elect(1)
 	for range 10 * testElection {
 		n.tick(3)
 	}
-	if st := node.r.rawNode.BasicStatus(); st.RaftState != raft.StateFollower || st.Term != term {
-		t.Errorf("%s of term %d: the replica campaigns with a log that is behind its tombstone", st.RaftState, st.Term)
-	}
-	node.store = node.store.Crash(0)
-	n.start(node)
-	if !node.r.isBehindTombstone() {
-		t.Error("the tombstone is lost after a restart")
-	}
 	n.drop = nil
-	n.mustChange(1, addLearner(3))
-	n.settle(n.caughtUp(1, 3), "it catches up")
-	if node.r.isVoter() || node.r.isBehindTombstone() {
-		t.Errorf("members %+v, has a tombstone: %t", node.r.members, node.r.isBehindTombstone())
+	for _, kind := range []raftpb.MessageType{raftpb.MsgPreVote, raftpb.MsgVote} {
+		n.pass(n.nodes[2], raftpb.Message{Type: kind, From: 2, To: 3, Term: 2, Index: 1, LogTerm: 1})
 	}
+	if len(node.sent) > 0 {
+		t.Fatalf("the replica campaigns or votes: %+v", node.sent)
+	}
+	n.drop = isolate(1)
+	n.elect(2) // its log is as good as the deleted one
+	n.settle(n.caughtUp(2, 3), "it catches up")
+	n.elect(3)
 }
 
 // A replica can be removed and added again several times.
@@ -686,22 +660,21 @@ func TestReplicaIsAddedAndRemovedRepeatedly(t *testing.T) {
 	for i := range 3 {
 		n.mustPropose(1, fmt.Sprint("round ", i))
 		n.mustChange(1, remove(3))
-		before := n.nodes[3].r.hardState.Term
-		n.destroy(3)
-		n.must(DropReplica(n.nodes[3].store, 1)) // a second call is harmless
-		n.nodes[3].store = n.nodes[3].store.Crash(0)
-		n.join(3)
-		if got := n.nodes[3].r.hardState; got.Term != before || got.Commit != 0 {
-			t.Errorf("it comes back with %+v, it was at term %d", got, before)
+		if i == 1 { // the node has missed the removal, and still has the log
+			n.nodes[3].number++
+			n.start(n.nodes[3])
+		} else {
+			n.replace(3)
 		}
-		if len(n.nodes[3].sm.list) != 0 {
-			t.Error("the removed replica left some state")
-		}
-		n.mustChange(1, addLearner(3))
+		n.mustChange(1, n.addPresent(3))
 		n.settle(n.caughtUp(1, 3), "it catches up")
 		n.mustChange(1, promote(3))
-		n.elect(NodeID(2))
-		n.mustPropose(2, "another term")
+		n.change(1, addLearner(3)).want(t, "a second replica on the node", ErrOtherReplica)
+		n.tick(1)
+		n.deliver()
+		n.turn(1, func(r *Replica) { r.TransferLeader(n.now, 3) })
+		n.settle(func() bool { return n.nodes[1].r.Status().Leader == 3 }, "it takes over")
+		n.mustPropose(3, "another term")
 		n.elect(1)
 	}
 }
@@ -722,7 +695,7 @@ func TestStopAnswersChanges(t *testing.T) {
 }
 
 func TestChangesHaveNames(t *testing.T) {
-	c := MemberChange{AddLearners: []NodeID{6}, Promote: []NodeID{4, 5}, Remove: []NodeID{3}}
+	c := MemberChange{AddLearners: []ReplicaID{NewReplicaID(6, 1)}, Promote: []NodeID{4, 5}, Remove: []NodeID{3}}
 	if got, want := c.String(), "add node 6 as a learner, promote node 4, promote node 5, remove node 3"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

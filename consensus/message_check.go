@@ -55,9 +55,9 @@ var (
 
 // checkMessage returns an error if no replica can have sent m. node is the receiver, and
 // term is the term of its replica.
-func checkMessage(node, term uint64, m *raftpb.Message) error {
+func checkMessage(node NodeID, term uint64, m *raftpb.Message) error {
 	switch {
-	case m.To != node:
+	case NodeOf(m.To) != node:
 		return errWrongReceiver
 	case m.Term == 0 || m.Term >= maxTerm && m.Term > term+maxTermStep || m.LogTerm > m.Term:
 		return errBadTerm
@@ -147,7 +147,7 @@ func decodeConfChange(e *raftpb.Entry) (c raftpb.ConfChangeV2, err error) {
 // checkDelivery checks a message that the node from has sent without a file.
 func checkDelivery(from uint64, m *raftpb.Message) error {
 	switch {
-	case m.From != from:
+	case NodeOf(m.From) != NodeID(from):
 		return errWrongSender
 	case m.Type == raftpb.MsgSnap:
 		return errMissingFile
@@ -156,14 +156,14 @@ func checkDelivery(from uint64, m *raftpb.Message) error {
 }
 
 // checkSnapshotHeader checks the message of a snapshot before its file is received.
-func checkSnapshotHeader(from, node, term uint64, h *transport.SnapshotHeader) (storage.SnapshotMeta, error) {
+func checkSnapshotHeader(from uint64, node NodeID, term uint64, h *transport.SnapshotHeader) (storage.SnapshotMeta, error) {
 	m := &h.Message
 	if err := checkMessage(node, term, m); err != nil {
 		return storage.SnapshotMeta{}, err
 	}
 	meta, err := DecodeSnapshotMeta(m.Snapshot)
 	switch {
-	case m.From != from:
+	case NodeOf(m.From) != NodeID(from):
 		return meta, errWrongSender
 	case m.Type != raftpb.MsgSnap || err != nil || meta.SizeBytes != h.SizeBytes || meta.Checksum != h.Checksum:
 		return meta, errFileMismatch
@@ -262,14 +262,14 @@ type refusedMessages struct {
 func (f *refusedMessages) recordRefusal(now time.Duration, group GroupID, m *raftpb.Message, why error) {
 	total := f.refusedCount.Add(1)
 	if f.onRefusal != nil {
-		f.onRefusal(fmt.Sprintf("node %d", m.From), fmt.Errorf("group %d: %s of term %d: %w", group, m.Type, m.Term, why))
+		f.onRefusal(fmt.Sprintf("node %d", NodeOf(m.From)), fmt.Errorf("group %d: %s of term %d: %w", group, m.Type, m.Term, why))
 	}
 	until := f.silentUntil.Load()
 	if int64(now) < until || !f.silentUntil.CompareAndSwap(until, int64(now+refusalLogInterval)) {
 		return
 	}
 	f.log.Warningf("group %d: refused %s of term %d from node %d to node %d: %v (%d messages refused since the start)",
-		group, m.Type, m.Term, m.From, m.To, why, total)
+		group, m.Type, m.Term, NodeOf(m.From), NodeOf(m.To), why, total)
 }
 
 // RefusedMessages returns the number of messages from the network that were refused.

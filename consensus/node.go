@@ -13,8 +13,8 @@
 //  4. When a leadership ends, its queued proposals and queries fail before a later
 //     leadership of this replica begins.
 //  5. The members of a group change by entries of its log, one MemberChange at a time, and the
-//     leader is never removed. A replica that is removed and added again stays bound by its earlier
-//     votes and acknowledgements (R21).
+//     leader is never removed. A replica takes no message that is for another replica of
+//     its node (R21).
 //
 // A Replica makes the decisions of one group, and has no goroutine or clock. A Group runs
 // a Replica on a goroutine. A Node owns the transport and the groups, and writes to the
@@ -45,7 +45,7 @@ import (
 // Config configures a Node.
 type Config struct {
 	Name string // the --name of the node
-	ID   NodeID // raft id, never reused
+	ID   NodeID // never reused
 	// Boot is a random number that identifies this process; it is not 0. Now is the
 	// process's monotonic clock.
 	Boot uint64
@@ -207,8 +207,11 @@ func (n *Node) SetClusterFormat(format uint64) {
 // voters are the first voters of a new group; they are ignored if the store has data of
 // the group. Without voters and without data, the replica joins an existing group: it is
 // empty, and takes no part until the leader, to which it was added as a learner, sends a
-// snapshot. RemoveReplica says when a former member may join again.
-func (n *Node) StartReplica(id GroupID, voters []NodeID, sm StateMachine) (*Group, error) {
+// snapshot.
+//
+// replica must not be an id whose data were deleted (R21). The data of an earlier replica of this
+// node may still be there: the new one continues with that log and that vote.
+func (n *Node) StartReplica(id GroupID, replica ReplicaID, voters []NodeID, sm StateMachine) (*Group, error) {
 	n.groupsMutex.Lock()
 	defer n.groupsMutex.Unlock()
 	if g := n.Group(id); g != nil {
@@ -218,7 +221,7 @@ func (n *Node) StartReplica(id GroupID, voters []NodeID, sm StateMachine) (*Grou
 		return nil, ErrStopped
 	}
 	r, err := OpenReplica(ReplicaConfig{
-		Node: n.cfg.ID, Boot: n.cfg.Boot, Group: id, InitialVoters: voters, StateMachine: sm, Store: n.store,
+		ID: replica, Boot: n.cfg.Boot, Group: id, InitialVoters: voters, StateMachine: sm, Store: n.store,
 		Heartbeat: n.cfg.Heartbeat, ElectionTimeout: n.cfg.ElectionTimeout, SnapshotBytes: n.cfg.SnapshotBytes, Now: n.cfg.Now,
 		OnRefusal: n.cfg.Observer.OnRefusal, Logger: n.log.With().Uint64("group", uint64(id)).Logger(),
 	})
@@ -236,6 +239,25 @@ func (n *Node) StartReplica(id GroupID, voters []NodeID, sm StateMachine) (*Grou
 	go g.runLoop()
 	g.wakeLoop()
 	return g, nil
+}
+
+// StopReplica stops this node's replica of a group, if it runs, and waits for its writes. Requests
+// that wait for the replica fail. Its data stay in the store.
+func (n *Node) StopReplica(id GroupID) error {
+	n.groupsMutex.Lock()
+	defer n.groupsMutex.Unlock()
+	if n.closed {
+		return ErrStopped
+	}
+	if g := n.Group(id); g != nil {
+		groups := maps.Clone(*n.groups.Load())
+		delete(groups, id)
+		n.groups.Store(&groups) // no new requests reach g
+		g.stop()
+		g.backgroundWork.Wait()
+		n.log.Info().Uint64("group", uint64(id)).Msg("replica removed")
+	}
+	return nil
 }
 
 // Group returns a running group, or nil.
@@ -356,7 +378,7 @@ func (n *Node) sendMessages(g *Group, messages []raftpb.Message) {
 				g.sendBuffer = append(g.sendBuffer, transport.GroupMessage{Group: uint64(g.id), Message: m})
 			}
 		}
-		n.transport.SendMessages(to, g.sendBuffer)
+		n.transport.SendMessages(uint64(NodeOf(to)), g.sendBuffer)
 		messages = rest
 	}
 	clear(g.sendBuffer)
@@ -364,15 +386,16 @@ func (n *Node) sendMessages(g *Group, messages []raftpb.Message) {
 
 // sendSnapshot sends a snapshot, and reports the result to raft in every case (R21).
 func (n *Node) sendSnapshot(g *Group, m raftpb.Message) {
+	to := uint64(NodeOf(m.To))
 	sent := func(err error) {
 		if err != nil {
-			n.log.Warn().Err(err).Uint64("group", uint64(g.id)).Uint64("to", m.To).Msg("cannot send a snapshot")
+			n.log.Warn().Err(err).Uint64("group", uint64(g.id)).Uint64("to", to).Msg("cannot send a snapshot")
 		}
 		g.postTask(func(time.Duration) {
 			if errors.Is(err, storage.ErrCorrupt) {
 				g.replica.ReplaceSnapshot()
 			}
-			g.replica.ReportSnapshot(NodeID(m.To), err == nil)
+			g.replica.ReportSnapshot(ReplicaID(m.To), err == nil)
 		})
 	}
 	meta, err := DecodeSnapshotMeta(m.Snapshot)
@@ -386,7 +409,7 @@ func (n *Node) sendSnapshot(g *Group, m raftpb.Message) {
 		return
 	}
 	h := transport.SnapshotHeader{Group: uint64(g.id), Message: m, SizeBytes: meta.SizeBytes, Checksum: meta.Checksum}
-	n.transport.SendSnapshot(m.To, h, f, func(err error) { sent(errors.Join(err, f.Close())) })
+	n.transport.SendSnapshot(to, h, f, func(err error) { sent(errors.Join(err, f.Close())) })
 }
 
 // reportFatal calls Config.Fatal, for the first error only.
@@ -499,10 +522,13 @@ func (h *transportHandler) ReceiveSnapshot(from uint64, head transport.SnapshotH
 	if g == nil {
 		return ErrNoGroup
 	}
-	meta, err := checkSnapshotHeader(from, uint64(n.cfg.ID), g.Status().Term, &head)
+	meta, err := checkSnapshotHeader(from, n.cfg.ID, g.Status().Term, &head)
 	if err != nil {
 		g.replica.refusedMessages.recordRefusal(n.Now(), g.id, &head.Message, err)
 		return fmt.Errorf("group %d: snapshot at %d: %w", head.Group, head.Message.Snapshot.Metadata.Index, err)
+	}
+	if head.Message.To != g.replica.id {
+		return ErrNoGroup
 	}
 	w, err := n.store.CreateSnapshot(head.Group, meta.Index)
 	if err != nil {

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,10 +25,11 @@ import (
 
 // liveCluster is a cluster of Nodes with loopback sockets and real disks.
 type liveCluster struct {
-	t     testing.TB
-	dir   string
-	addrs map[NodeID]string // of all members
-	nodes map[NodeID]*liveNode
+	replicaIDs map[NodeID]map[GroupID]ReplicaID // those with another number than 0
+	t          testing.TB
+	dir        string
+	addrs      map[NodeID]string // of all members
+	nodes      map[NodeID]*liveNode
 	// voters are the initial voters of all groups. Other nodes join them.
 	voters  []NodeID
 	removed map[NodeID]string
@@ -120,7 +122,7 @@ func (c *liveCluster) start(id NodeID, l net.Listener) {
 		voters = c.voters
 	}
 	for group := range GroupID(3) {
-		if _, err := n.StartReplica(group, voters, &listMachine{}); err != nil {
+		if _, err := n.StartReplica(group, cmp.Or(c.replicaIDs[id][group], ReplicaID(id)), voters, &listMachine{}); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -425,7 +427,7 @@ func TestOutdatedNodeStops(t *testing.T) {
 	c := newLiveCluster(t, 1)
 	fatal := make(chan error, 1)
 	c.nodes[1].cfg.Fatal = func(err error) { fatal <- err }
-	g, err := c.nodes[1].StartReplica(7, c.voters, &outdatedMachine{})
+	g, err := c.nodes[1].StartReplica(7, 1, c.voters, &outdatedMachine{})
 	if err != nil {
 		t.Fatal(err)
 	}

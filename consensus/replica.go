@@ -44,7 +44,7 @@ const (
 // and entries are applied only when they are durable here. But a Ready with a snapshot or
 // a membership change blocks all later ones until it is done.
 type Replica struct {
-	id           uint64
+	id           uint64 // a ReplicaID, as all ids that raft has
 	group        GroupID
 	config       ReplicaConfig // with its defaults
 	rawNode      *raft.RawNode
@@ -56,7 +56,6 @@ type Replica struct {
 	ready      readyState
 	applied    storage.EntryID // the last applied entry
 	members    membershipState
-	tombstone  replicaTombstone
 
 	leadership       leadership
 	campaign         campaignState
@@ -139,7 +138,7 @@ type ReplicaInbox struct {
 
 // ReplicaConfig configures a Replica.
 type ReplicaConfig struct {
-	Node NodeID
+	ID ReplicaID
 	// Boot is a random number that no other process of this node has had.
 	Boot  uint64
 	Group GroupID
@@ -232,10 +231,10 @@ func loadOrCreateState(c ReplicaConfig) (storage.GroupState, error) {
 func newReplica(c ReplicaConfig, st storage.GroupState) (*Replica, error) {
 	logger := raftLogger{c.Logger}
 	r := &Replica{
-		id: uint64(c.Node), group: c.Group, config: c, stateMachine: c.StateMachine,
+		id: uint64(c.ID), group: c.Group, config: c, stateMachine: c.StateMachine,
 		log:       newReplicaLog(c.Store, st, c.ReplayBounds.CachedLogBytes),
 		hardState: st.HardState, durability: durabilityTracker{durableIndex: st.LastIndex, submittedHardState: st.HardState},
-		applied: storage.EntryID{Index: st.Snapshot.Index, Term: st.Snapshot.Term}, tombstone: replicaTombstone{st.TombstoneEntry},
+		applied: storage.EntryID{Index: st.Snapshot.Index, Term: st.Snapshot.Term}, campaign: campaignState{tombstone: st.TombstoneEntry},
 		contacts:        peerContacts{lastResponseAt: map[uint64]time.Duration{}, caughtUpAt: map[uint64]time.Duration{}},
 		refusedMessages: refusedMessages{log: logger, onRefusal: c.OnRefusal},
 	}
@@ -285,7 +284,7 @@ func (r *Replica) beginTurn(now time.Duration) { r.turn.startedAt = now }
 func (r *Replica) handleMessages(now time.Duration, messages []raftpb.Message) {
 	for i := range messages {
 		m := &messages[i]
-		err := checkMessage(r.id, r.hardState.Term, m)
+		err := checkMessage(NodeOf(r.id), r.hardState.Term, m)
 		if err == nil {
 			err = r.checkEntryData(m)
 		}
@@ -293,10 +292,13 @@ func (r *Replica) handleMessages(now time.Duration, messages []raftpb.Message) {
 			r.refusedMessages.recordRefusal(now, r.group, m, err)
 			continue
 		}
+		if m.To != r.id {
+			continue // for an earlier or a later replica of this node (R21)
+		}
 		if m.Type == raftpb.MsgPreVote && !r.isMember(m.From) {
 			r.tellRemovedMember(m.From, m.Index)
 		}
-		if !r.filterByTombstone(m) || r.postponeTransfer(now, m) || r.postponeSnapshot(m) {
+		if r.isCandidateBehindTombstone(m) || r.postponeTransfer(now, m) || r.postponeSnapshot(m) {
 			continue
 		}
 		if err := r.stepMessage(m); err != nil {
@@ -375,7 +377,7 @@ func (r *Replica) handleDurableWrites(seq uint64) {
 
 // ReportUnreachable records that messages to a node are being lost. Like the other
 // methods for ReplicaInbox.PostedTasks, it is called during a turn.
-func (r *Replica) ReportUnreachable(node NodeID) { r.rawNode.ReportUnreachable(uint64(node)) }
+func (r *Replica) ReportUnreachable(node NodeID) { r.rawNode.ReportUnreachable(r.raftIDOf(node)) }
 
 // PeerDisconnected is called when the connections from a node's process have closed,
 // which happens at once when the process is killed. If that node leads, this follower
@@ -386,11 +388,11 @@ func (r *Replica) ReportUnreachable(node NodeID) { r.rawNode.ReportUnreachable(u
 // Connections also close after a silence. A leader that was silent before is left to the
 // normal election timeout.
 func (r *Replica) PeerDisconnected(now time.Duration, node NodeID) {
-	delete(r.contacts.caughtUpAt, uint64(node))
-	if r.leadership.leadingTerm != 0 && r.rawNode.BasicStatus().LeadTransferee == uint64(node) {
+	delete(r.contacts.caughtUpAt, r.raftIDOf(node))
+	if r.leadership.leadingTerm != 0 && r.rawNode.BasicStatus().LeadTransferee == r.raftIDOf(node) {
 		r.rawNode.TransferLeader(r.id) // ends the transfer, so that proposals are accepted again
 	}
-	if r.rawNode.BasicStatus().Lead != uint64(node) || now-r.contacts.last > 2*r.config.Heartbeat {
+	if NodeOf(r.rawNode.BasicStatus().Lead) != node || now-r.contacts.last > 2*r.config.Heartbeat {
 		return
 	}
 	for range r.electionTicks() {
@@ -398,21 +400,21 @@ func (r *Replica) PeerDisconnected(now time.Duration, node NodeID) {
 	}
 }
 
-// ReportSnapshot reports whether a node has received a snapshot. It must be called for
+// ReportSnapshot reports whether a replica has received a snapshot. It must be called for
 // every MsgSnap (R21).
-func (r *Replica) ReportSnapshot(node NodeID, ok bool) {
+func (r *Replica) ReportSnapshot(to ReplicaID, ok bool) {
 	status := raft.SnapshotFinish
 	if !ok {
 		status = raft.SnapshotFailure
 	}
-	r.rawNode.ReportSnapshot(uint64(node), status)
+	r.rawNode.ReportSnapshot(uint64(to), status)
 }
 
 // TransferLeader asks a node to take over, if this replica leads and the node can lead at
 // once (PeerProgress.CanTakeOver).
 func (r *Replica) TransferLeader(now time.Duration, to NodeID) {
 	if CanTakeOver(r.Progress(now), to) {
-		r.rawNode.TransferLeader(uint64(to))
+		r.rawNode.TransferLeader(r.raftIDOf(to))
 	}
 }
 
@@ -477,7 +479,9 @@ func (r *Replica) announceLeadership(now time.Duration) {
 
 // isVoter reports whether this replica is a voter in the applied configuration, in a joint
 // one in either half. Only a voter leads and answers (R5).
-func (r *Replica) isVoter() bool { return slices.Contains(r.members.voters, NodeID(r.id)) }
+func (r *Replica) isVoter() bool {
+	return r.isMember(r.id) && slices.Contains(r.members.voters, NodeOf(r.id))
+}
 
 // stepDown ends the leadership and fails the requests that wait for it (R5, R-time). The
 // log still decides the outcome of proposals that were appended.
@@ -501,7 +505,7 @@ func (r *Replica) notLeaderError() *NotLeaderError {
 	case lead == r.id && r.leadership.leadingTerm == 0:
 		lead = 0 // this replica has given up its term, or is no longer a voter
 	}
-	return &NotLeaderError{Group: r.group, Leader: NodeID(lead), Term: st.Term}
+	return &NotLeaderError{Group: r.group, Leader: NodeOf(lead), Term: st.Term}
 }
 
 // appendProposals passes all queued proposals to raft in one message. A leader with too
@@ -811,7 +815,7 @@ func (r *Replica) hasGivenUpTerm() bool {
 // Status returns the present status of this replica.
 func (r *Replica) Status() ReplicaStatus {
 	st := r.rawNode.BasicStatus()
-	s := ReplicaStatus{Leader: NodeID(st.Lead), Term: st.Term, IsLeading: r.leadership.isAnnounced, Voters: r.members.voters, Learners: r.members.learners, IsChangingMembers: r.isChangingMembers()}
+	s := ReplicaStatus{Leader: NodeOf(st.Lead), Term: st.Term, IsLeading: r.leadership.isAnnounced, Voters: r.members.voters, Learners: r.members.learners, ReplicaIDs: r.members.raftIDs, IsChangingMembers: r.isChangingMembers()}
 	if st.Lead == r.id && r.leadership.leadingTerm == 0 {
 		s.Leader = 0 // this replica has given up its term, or is no longer a voter
 	}

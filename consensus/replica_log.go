@@ -130,8 +130,7 @@ func limitSize(ents []raftpb.Entry, maxSize uint64) []raftpb.Entry {
 // message has only the metadata; the file is sent on its own stream.
 //
 // A snapshot that is older than the last membership change is not sent. A node that was
-// added since would refuse it, as the configuration does not name that node. A node that
-// was removed and added again would find itself a voter.
+// added since would refuse it, as the configuration does not name that node.
 func (l *replicaLog) Snapshot() (raftpb.Snapshot, error) {
 	if l.snapshot.Index < l.confChangeIndex {
 		l.wantedSnapshotIndex = l.confChangeIndex

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// NodeID is the raft id of a node. It is never given to a second node: a node that lost
+// NodeID is the id of a node. It is never given to a second node: a node that lost
 // its disk joins again under a new id.
 type NodeID uint64
 

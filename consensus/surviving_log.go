@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,9 +66,7 @@ func (l *SurvivingLog) Group() GroupID { return GroupID(l.state.Group) }
 
 // IsNewerThan tells whether a voter with the log of o would vote for a candidate with this one,
 // and not the other way round. The newest log of a majority has all committed entries.
-func (l *SurvivingLog) IsNewerThan(o *SurvivingLog) bool {
-	return cmp.Or(cmp.Compare(l.lastEntry.Term, o.lastEntry.Term), cmp.Compare(l.lastEntry.Index, o.lastEntry.Index)) > 0
-}
+func (l *SurvivingLog) IsNewerThan(o *SurvivingLog) bool { return l.lastEntry.IsAfter(o.lastEntry) }
 
 // replayedBytes is the size of the entries that ApplyAll reads at once.
 const replayedBytes = 4 << 20
@@ -121,7 +118,7 @@ func (l *SurvivingLog) HasMajority(nodes []uint64) bool {
 	return !slices.ContainsFunc(l.voterSets, func(voters []uint64) bool {
 		missing := 0
 		for _, v := range voters {
-			if !slices.Contains(nodes, v) {
+			if !slices.Contains(nodes, uint64(NodeOf(v))) {
 				missing++
 			}
 		}

@@ -16,7 +16,7 @@ func TestSurvivingLogIsAppliedToItsEnd(t *testing.T) {
 	if _, err := CreateInitialState(1, []NodeID{1, 2, 3}, (&listMachine{}).Snapshot(), store); err != nil {
 		t.Fatal(err)
 	}
-	fourth, err := (&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode, NodeID: 4}).Marshal()
+	fourth, err := (&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode, NodeID: uint64(NewReplicaID(4, 1))}).Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestSurvivingLogIsAppliedToItsEnd(t *testing.T) {
 	if err := store.Write([]storage.GroupWrite{write}, true); err != nil {
 		t.Fatal(err)
 	}
-	if err := store.DropGroup(2, storage.Tombstone{LastEntry: storage.EntryID{Index: 9, Term: 9}}); err != nil {
+	if err := store.Write([]storage.GroupWrite{{Group: 2, HardState: raftpb.HardState{Term: 9}}}, true); err != nil {
 		t.Fatal(err)
 	}
 	logs, err := SurvivingLogs(store)

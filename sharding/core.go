@@ -5,9 +5,9 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"lockd/consensus"
+	"lockd/consensus/storage"
 	"lockd/lease"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
@@ -38,23 +38,19 @@ type Core struct {
 	dataGroups   datagroup.Config
 	system       systemgroup.Config
 	processLinks *datagroup.ProcessLinks
-	// Unconfirmed: AdoptTopology has kept a replica that may have to go, until the
-	// request of NewConfirmation is answered. Only the caller of AdoptTopology may read
-	// it.
-	Unconfirmed bool
-	shards      atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
-	deadlocks   atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
+	shards       atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
+	deadlocks    atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
 }
 
 // adoption is the part of a Core that belongs to the caller of AdoptTopology.
 type adoption struct {
 	// learnedTopology is that of the system group's log. This node routes by
 	// Requests.Topology, which follows when its replicas are started.
-	learnedTopology  *routing.TopologyCache
-	index            uint64           // CoreConfig.AdoptedIndex, or a newer one
-	confirmedChanges *shardpb.Changes // answer to the request of NewConfirmation, for the next AdoptTopology
-	knownMembers     []routing.Member // last members passed to ReplicaHost.SetMembers
-	removedCount     int              // removed nodes passed to it
+	learnedTopology *routing.TopologyCache
+	index           uint64                                    // CoreConfig.AdoptedIndex, or a newer one
+	replicaIDs      map[consensus.GroupID]consensus.ReplicaID // of the running replicas of data groups
+	knownMembers    []routing.Member                          // last members passed to ReplicaHost.SetMembers
+	removedCount    int                                       // removed nodes passed to it
 }
 
 // NewCore returns the Core of a process that has just started.
@@ -63,6 +59,7 @@ func NewCore(c CoreConfig) *Core {
 		Requests: routing.NewRequests(c.Requests), dataGroups: c.DataGroups, system: c.SystemGroup, processLinks: datagroup.NewProcessLinks(c.Requests.Boot, c.Requests.Now),
 		adoption: adoption{learnedTopology: routing.NewTopologyCache(), index: c.AdoptedIndex, knownMembers: c.SystemGroup.InitialMembers},
 	}
+	core.adoption.replicaIDs = make(map[consensus.GroupID]consensus.ReplicaID)
 	core.Dispatch = core.Run
 	core.shards.Store(&map[consensus.GroupID]*datagroup.Shard{})
 	return core
@@ -89,23 +86,19 @@ type ReplicaHost struct {
 	// OnRetired tells that this node is being removed from the cluster: its process must
 	// hand over and exit. It may be called several times.
 	OnRetired func()
-	// StartReplica starts a replica as consensus.Node.StartReplica does.
-	StartReplica func(consensus.GroupID, []consensus.NodeID, consensus.StateMachine) error
-	// RemoveReplica removes a replica for good, as consensus.Node.RemoveReplica does.
-	// StoredGroups returns the groups that have data in the store.
-	RemoveReplica func(consensus.GroupID) error
-	StoredGroups  func() ([]consensus.GroupID, error)
-	// PersistAdoptedIndex makes CoreConfig.AdoptedIndex durable for the next process.
-	PersistAdoptedIndex func(index uint64) error
+	// StartReplica and StopReplica work as the methods of consensus.Node.
+	StartReplica func(consensus.GroupID, consensus.ReplicaID, []consensus.NodeID, consensus.StateMachine) error
+	StopReplica  func(consensus.GroupID) error
+	// Store has the data of the replicas, and CoreConfig.AdoptedIndex for the next process.
+	Store storage.Store
 }
 
-// AdoptTopology makes the node follow a topology: it starts missing replicas, routes by
-// the topology from then on, and removes replicas that are gone. Only one goroutine may
-// call it.
+// AdoptTopology makes the node follow a topology: it stops replicas that are gone, starts missing
+// ones, routes by the topology from then on, and deletes unused data. Only one goroutine may call it.
 //
 // A node that starts reads the system group's log again from its last snapshot, and sees
 // earlier topologies on the way. They are ignored: a group that has been removed since
-// would begin anew, and grant locks that are held.
+// would begin anew, and grant locks that are held, and a deleted replica would run again (R21).
 func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 	me := t.Node(c.Self)
 	if t.SystemLogIndex < c.adoption.index || me == nil {
@@ -131,10 +124,13 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 		host.OnRetired()
 	}
 	if t.SystemLogIndex > c.adoption.index {
-		if err := host.PersistAdoptedIndex(t.SystemLogIndex); err != nil {
+		if err := persistAdoptedIndex(host.Store, t.SystemLogIndex); err != nil {
 			return err
 		}
 		c.adoption.index = t.SystemLogIndex
+	}
+	if err := c.stopRemovedReplicas(t, host); err != nil {
+		return err
 	}
 	for _, g := range t.DataGroups {
 		id := consensus.GroupID(g.Group)
@@ -145,7 +141,8 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 		}
 		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, c.processLinks, c.Requests)
 		sh.FirstCounter = g.FirstCounter
-		if err := host.StartReplica(id, routing.NodeIDs(begin), sh); err != nil {
+		c.adoption.replicaIDs[id] = c.placedReplica(g)
+		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(begin), sh); err != nil {
 			return err
 		}
 		more := maps.Clone(shards)
@@ -153,64 +150,53 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 		c.shards.Store(&more)
 	}
 	c.AdoptedTopology.Publish(t)
-	return c.removeGroups(t, host)
+	return c.deleteRemovedReplicas(t, host.Store)
 }
 
-// ConfirmPause is the pause between two requests of NewConfirmation.
-const ConfirmPause = time.Second
-
-// NewConfirmation makes the leader request that asks the system group which replicas this
-// node must have. The node's own topology may be out of date, and its replica a voter
-// again, which must not forget its log (R21). When the request is done, heard stores the
-// answer for the next AdoptTopology.
-func (c *Core) NewConfirmation() (e *routing.LeaderRequest, heard func()) {
-	j := &routing.QueryRequest{Query: &shardpb.ChangesQuery{}}
-	return c.NewLeaderRequest(routing.SystemGroup, j), func() {
-		if got, err := routing.TypedAnswer[*shardpb.Changes](routing.SystemGroup, j); err == nil {
-			c.adoption.confirmedChanges = got
-		}
+// placedReplica returns the replica that this node should have of a group, or 0. g may be nil.
+func (c *Core) placedReplica(g *shardpb.Group) consensus.ReplicaID {
+	if !slices.Contains(g.GetReplicas(), uint64(c.Self)) {
+		return 0
 	}
+	return consensus.ReplicaOn(c.Self, g.ReplicaIds)
 }
 
-// isReplicaGone tells whether newest, the answer to a confirmation or nil, has no replica
-// of a group here.
-func (c *Core) isReplicaGone(newest *shardpb.Changes, id consensus.GroupID) bool {
-	i := slices.IndexFunc(newest.GetGroups(), func(g *shardpb.Group) bool { return g.Group == uint64(id) })
-	return newest != nil && (i < 0 || !slices.Contains(newest.Groups[i].Replicas, uint64(c.Self)))
-}
-
-// removeGroups removes this node's replicas of groups that were deleted or moved to other
-// nodes, also those that a crash has left.
-func (c *Core) removeGroups(t *routing.Topology, host ReplicaHost) error {
-	stored, err := host.StoredGroups()
-	if err != nil {
-		return err
-	}
+// stopRemovedReplicas stops the replicas that a topology does not have. The topology may have a later
+// replica of the same group here, if this node has skipped the topologies in between.
+func (c *Core) stopRemovedReplicas(t *routing.Topology, host ReplicaHost) error {
 	shards := maps.Clone(*c.shards.Load())
-	// A replica without an entry is not in the store yet.
 	for _, id := range slices.Sorted(maps.Keys(shards)) {
-		if !slices.Contains(stored, id) {
-			stored = append(stored, id)
-		}
-	}
-	newest := c.adoption.confirmedChanges
-	c.adoption.confirmedChanges, c.Unconfirmed = nil, false
-	for _, id := range stored {
-		g := t.Group(id)
-		if id == routing.SystemGroup || uint64(id) > t.LastGroupID || g != nil && slices.Contains(g.Replicas, uint64(c.Self)) {
+		if c.adoption.replicaIDs[id] == c.placedReplica(t.Group(id)) {
 			continue
 		}
-		if g != nil && !c.isReplicaGone(newest, id) {
-			c.Unconfirmed = true
-			continue
-		}
-		if err := host.RemoveReplica(id); err != nil {
+		if err := host.StopReplica(id); err != nil {
 			return err
 		}
 		delete(shards, id)
+		delete(c.adoption.replicaIDs, id)
 	}
 	c.shards.Store(&shards)
-	c.AdoptedTopology.Publish(t) // readers of a removed group's feed look for another one
+	return nil
+}
+
+// deleteRemovedReplicas deletes the data of groups that were removed or moved to other nodes, also
+// those that a crash has left. t may be out of date: a later replica on this node has another number.
+func (c *Core) deleteRemovedReplicas(t *routing.Topology, store storage.Store) error {
+	states, err := store.GroupStates()
+	if err != nil {
+		return err
+	}
+	for _, st := range states {
+		g := t.Group(consensus.GroupID(st.Group))
+		// Format 4: the replica may be placed here again under the same id, and needs its data then (R21).
+		mayReturn := g != nil && t.ClusterFormat < systemgroup.NumberedReplicasFormat
+		if st.Group == uint64(routing.SystemGroup) || st.Group > t.LastGroupID || c.placedReplica(g) != 0 || mayReturn {
+			continue
+		}
+		if err := store.DropGroup(st.Group); err != nil {
+			return fmt.Errorf("delete the replica of group %d: %w", st.Group, err)
+		}
+	}
 	return nil
 }
 

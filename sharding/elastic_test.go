@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"testing"
 	"time"
 
@@ -37,33 +38,22 @@ func aTopology(i uint64, replicas []uint64, to consensus.GroupID) *routing.Topol
 
 func TestReplicaWithoutAnEntryIsRemoved(t *testing.T) {
 	c := adoptingCore()
-	started, removed := 0, 0
-	host := ReplicaHost{
-		StartReplica:        func(consensus.GroupID, []consensus.NodeID, consensus.StateMachine) error { started++; return nil },
-		RemoveReplica:       func(consensus.GroupID) error { removed++; return nil },
-		StoredGroups:        func() ([]consensus.GroupID, error) { return nil, nil }, // the log has no entry yet
-		PersistAdoptedIndex: func(uint64) error { return nil }, SetMembers: func([]routing.Member, map[consensus.NodeID]string) error { return nil },
-	}
+	var did []string
+	host := recordingHost(&did) // the log has no entry yet
 	if err := c.AdoptTopology(aTopology(1, []uint64{1, 2, 3}, 0), host); err != nil {
 		t.Fatal(err)
 	}
-	c.confirm(t, []uint64{2, 3})
 	if err := c.AdoptTopology(aTopology(2, []uint64{2, 3}, 0), host); err != nil {
 		t.Fatal(err)
 	}
-	if started != 1 || removed != 1 || c.FindShard(1) != nil {
-		t.Errorf("started %d, removed %d, shard kept: %v", started, removed, c.FindShard(1) != nil)
+	if !slices.Equal(did, []string{"keep 1", "start 1/0", "keep 2", "stop 1"}) || c.FindShard(1) != nil {
+		t.Errorf("did %v, shard kept: %v", did, c.FindShard(1) != nil)
 	}
 }
 
 func TestEventStreamSurvivesRemovalOfTheReplica(t *testing.T) {
 	c := adoptingCore()
-	host := ReplicaHost{
-		StartReplica:        func(consensus.GroupID, []consensus.NodeID, consensus.StateMachine) error { return nil },
-		RemoveReplica:       func(consensus.GroupID) error { return nil },
-		StoredGroups:        func() ([]consensus.GroupID, error) { return []consensus.GroupID{1}, nil },
-		PersistAdoptedIndex: func(uint64) error { return nil }, SetMembers: func([]routing.Member, map[consensus.NodeID]string) error { return nil },
-	}
+	host := recordingHost(new([]string), 1)
 	if err := c.AdoptTopology(aTopology(1, []uint64{1, 2, 3}, 0), host); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +63,6 @@ func TestEventStreamSurvivesRemovalOfTheReplica(t *testing.T) {
 		t.Fatal("not followed")
 	}
 	old := c.FindShard(1)
-	c.confirm(t, []uint64{2, 3})
 	if err := c.AdoptTopology(aTopology(2, []uint64{2, 3}, 0), host); err != nil {
 		t.Fatal(err)
 	}
@@ -108,40 +97,29 @@ func TestR8ReplayIsCheckedWhereverNamespacesAre(t *testing.T) {
 	}
 }
 
-// R21: the topology that a node adopts may be out of date. Before it removes a replica of
-// a group that still exists, it asks the system group, or a voter could forget its log.
-func TestReplicaIsRemovedOnlyByAConfirmedTopology(t *testing.T) {
+// R21: the topology that a node adopts may be out of date. The node deletes the data of a replica only
+// if no later topology can have that replica again.
+func TestR21DeletedReplicaNeverRunsAgain(t *testing.T) {
 	c := adoptingCore()
-	removed := 0
-	host := ReplicaHost{
-		StartReplica:        func(consensus.GroupID, []consensus.NodeID, consensus.StateMachine) error { return nil },
-		RemoveReplica:       func(consensus.GroupID) error { removed++; return nil },
-		StoredGroups:        func() ([]consensus.GroupID, error) { return []consensus.GroupID{1}, nil },
-		PersistAdoptedIndex: func(uint64) error { return nil }, SetMembers: func([]routing.Member, map[consensus.NodeID]string) error { return nil },
-	}
-	for i, t2 := range []*routing.Topology{aTopology(1, []uint64{1, 2, 3}, 0), aTopology(5, []uint64{2, 3}, 0)} {
-		if err := c.AdoptTopology(t2, host); err != nil || removed != 0 || c.Unconfirmed != (i == 1) {
-			t.Fatalf("%d removed, unconfirmed %v: %v", removed, c.Unconfirmed, err)
+	for i, step := range []struct {
+		format  uint64
+		replica consensus.ReplicaID // the only one of the group
+		want    []string
+	}{
+		{4, 1, []string{"start 1/0"}},
+		{4, 2, []string{"stop 1"}},
+		{4, 1, []string{"start 1/0"}},
+		{5, 1, nil},
+		{5, consensus.NewReplicaID(1, 2), []string{"stop 1", "start 1/2"}},
+		{5, consensus.NewReplicaID(2, 3), []string{"stop 1", "delete 1"}},
+	} {
+		topology := aTopology(uint64(i+1), []uint64{uint64(consensus.NodeOf(step.replica))}, 0)
+		topology.ClusterFormat, topology.DataGroups[0].ReplicaIds = step.format, []uint64{uint64(step.replica)}
+		var did []string
+		if err := c.AdoptTopology(topology, recordingHost(&did, 1)); err != nil || !slices.Equal(did[1:], step.want) {
+			t.Errorf("step %d: did %v, want %v: %v", i, did, step.want, err)
 		}
 	}
-	for i, on := range [][]uint64{{1, 2, 3}, {2, 3}} { // it is a voter again; it is not
-		c.confirm(t, on)
-		if err := c.AdoptTopology(aTopology(5, []uint64{2, 3}, 0), host); err != nil || removed != i || c.Unconfirmed != (i == 0) {
-			t.Errorf("%d removed, unconfirmed %v: %v", removed, c.Unconfirmed, err)
-		}
-	}
-}
-
-// confirm answers the request of NewConfirmation: the given nodes have replicas of group
-// 1.
-func (c *Core) confirm(t *testing.T, replicas []uint64) {
-	t.Helper()
-	e, heard := c.NewConfirmation()
-	if w := e.Step(0, consensus.ReplicaStatus{IsLeading: true, Term: 5}, routing.RequestEvent{}); !w.Ask {
-		t.Fatalf("a leader request without a question: %+v", w)
-	}
-	e.Step(0, consensus.ReplicaStatus{IsLeading: true, Term: 5}, routing.RequestEvent{Answered: true, Answer: &shardpb.Changes{Groups: []*shardpb.Group{{Group: 1, Replicas: replicas}}}})
-	heard()
 }
 
 type keptStore struct{ *memstore.Store }

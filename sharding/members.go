@@ -87,7 +87,7 @@ func PersistMembers(store storage.Store, members []routing.Member) error {
 
 const adoptedKey = "adopted"
 
-// LoadAdoptedIndex returns the index that PersistAdoptedIndex has stored, or 0.
+// LoadAdoptedIndex returns the index that persistAdoptedIndex has stored, or 0.
 func LoadAdoptedIndex(store storage.Store) (uint64, error) {
 	raw, err := store.NodeRecord(adoptedKey)
 	switch {
@@ -101,8 +101,8 @@ func LoadAdoptedIndex(store storage.Store) (uint64, error) {
 	return binary.BigEndian.Uint64(raw), nil
 }
 
-// PersistAdoptedIndex stores the index of the newest topology that the node has adopted.
-func PersistAdoptedIndex(store storage.Store, index uint64) error {
+// persistAdoptedIndex stores the index of the newest topology that the node has adopted.
+func persistAdoptedIndex(store storage.Store, index uint64) error {
 	if err := store.SetNodeRecord(adoptedKey, binary.BigEndian.AppendUint64(nil, index)); err != nil {
 		return fmt.Errorf("index of the adopted topology: %w", err)
 	}

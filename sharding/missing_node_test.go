@@ -24,16 +24,12 @@ func TestRemovedNodesAreKnownAfterARestart(t *testing.T) {
 	topology := aTopology(1, []uint64{1, 2, 3}, 0)
 	topology.RemovedNodes = []*shardpb.Node{{Id: 5, Name: "n5"}}
 	told := 0
-	host := ReplicaHost{
-		StartReplica:        func(consensus.GroupID, []consensus.NodeID, consensus.StateMachine) error { return nil },
-		StoredGroups:        func() ([]consensus.GroupID, error) { return nil, nil },
-		PersistAdoptedIndex: func(uint64) error { return nil },
-		SetMembers: func(members []routing.Member, removed map[consensus.NodeID]string) error {
-			if told++; members != nil || removed[5] != "n5" {
-				t.Errorf("members %v, removed %v; addresses from the start must be kept", members, removed)
-			}
-			return nil
-		},
+	host := recordingHost(new([]string))
+	host.SetMembers = func(members []routing.Member, removed map[consensus.NodeID]string) error {
+		if told++; members != nil || removed[5] != "n5" {
+			t.Errorf("members %v, removed %v; addresses from the start must be kept", members, removed)
+		}
+		return nil
 	}
 	for range 2 {
 		if err := c.AdoptTopology(topology, host); err != nil {

@@ -173,7 +173,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if cluster != "" || !slices.Contains(voters, core.Self) {
 		voters = nil // the group adds this node to itself
 	}
-	if _, err := n.raftNode.StartReplica(routing.SystemGroup, voters, core.NewSystemMachine()); err != nil {
+	if _, err := n.raftNode.StartReplica(routing.SystemGroup, consensus.NewReplicaID(core.Self, 0), voters, core.NewSystemMachine()); err != nil {
 		stop()
 		n.raftNode.Close()
 		return nil, err
@@ -278,18 +278,13 @@ func (n *Node) followTopology(ctx context.Context) {
 	for {
 		t, changed := n.core.adoption.learnedTopology.Watch()
 		if t != nil {
-			if err := n.adoptTopology(ctx, t); err != nil && !errors.Is(err, consensus.ErrStopped) {
+			if err := n.adoptTopology(t); err != nil && !errors.Is(err, consensus.ErrStopped) {
 				n.cfg.Fatal(err)
 				return
 			}
 		}
-		var retry <-chan time.Time
-		if n.core.Unconfirmed {
-			retry = time.After(ConfirmPause)
-		}
 		select {
 		case <-changed:
-		case <-retry:
 		case <-ctx.Done():
 			return
 		}
@@ -298,7 +293,7 @@ func (n *Node) followTopology(ctx context.Context) {
 
 // adoptTopology changes this node to match a topology: the cluster's id, the format, the
 // addresses of the other nodes, and the replicas that this node should have.
-func (n *Node) adoptTopology(ctx context.Context, t *routing.Topology) error {
+func (n *Node) adoptTopology(t *routing.Topology) error {
 	if t.IsEncrypted && !n.core.system.OwnCertificates {
 		n.Certificates().RequireTLS() // before others can learn that this node has adopted it
 	}
@@ -308,25 +303,14 @@ func (n *Node) adoptTopology(ctx context.Context, t *routing.Topology) error {
 	if err := n.adoptFormat(t.ClusterFormat); err != nil {
 		return err
 	}
-	host := ReplicaHost{
+	return n.core.AdoptTopology(t, ReplicaHost{
 		SetMembers: n.setMembers, OnRetired: n.cfg.OnRetired,
-		StartReplica: func(id consensus.GroupID, voters []consensus.NodeID, sm consensus.StateMachine) error {
-			_, err := n.raftNode.StartReplica(id, voters, sm)
+		StartReplica: func(id consensus.GroupID, replica consensus.ReplicaID, voters []consensus.NodeID, sm consensus.StateMachine) error {
+			_, err := n.raftNode.StartReplica(id, replica, voters, sm)
 			return err
 		},
-		RemoveReplica: n.raftNode.RemoveReplica, StoredGroups: n.raftNode.StoredGroups,
-		PersistAdoptedIndex: func(index uint64) error { return PersistAdoptedIndex(n.cfg.Store, index) },
-	}
-	if err := n.core.AdoptTopology(t, host); err != nil || !n.core.Unconfirmed {
-		return err
-	}
-	e, heard := n.core.NewConfirmation()
-	if err := n.runRequest(ctx, e); err != nil {
-		n.cfg.Logger.Debug().Err(err).Msg("cannot confirm which replicas to remove")
-		return nil // they stay, and Unconfirmed stays set
-	}
-	heard()
-	return n.core.AdoptTopology(t, host)
+		StopReplica: n.raftNode.StopReplica, Store: n.cfg.Store,
+	})
 }
 
 func (n *Node) setMembers(members []routing.Member, removed map[consensus.NodeID]string) error {

@@ -225,9 +225,9 @@ var scenarios = []struct {
 		run: func(t *testing.T, s Store) {
 			write(t, s, GroupWrite{Group: 7, InstallSnapshot: true, Snapshot: snapshot(t, s, 7, 5, 1, "five"), Entries: entries(6, 1)})
 			write(t, s, GroupWrite{Group: 8, Entries: entries(1, 1)}, GroupWrite{Group: 9, Entries: entries(1, 1)})
-			must(t, s.DropGroup(7, Tombstone{}))
-			must(t, s.DropGroup(8, Tombstone{}))
-			must(t, s.DropGroup(1234, Tombstone{}))
+			must(t, s.DropGroup(7))
+			must(t, s.DropGroup(8))
+			must(t, s.DropGroup(1234))
 			write(t, s, GroupWrite{Group: 8, Entries: entries(1, 2)})
 		},
 		want: `
@@ -246,34 +246,6 @@ var scenarios = []struct {
 		want: `
 			group 7: term 5 vote 2 commit 0, log [1, 0] behind term 0:
 			group 8: term 6 vote 0 commit 40, snapshot 40:5 "forty", log [41, 41] behind term 5: 41:6`,
-	},
-	{
-		name: "a removed group leaves its tombstone",
-		run: func(t *testing.T, s Store) {
-			write(t, s, GroupWrite{Group: 7, InstallSnapshot: true, Snapshot: snapshot(t, s, 7, 5, 1, "five"), Entries: entries(6, 1)})
-			write(t, s, GroupWrite{Group: 8, HardState: hard(3, 1, 1), Entries: entries(1, 1)})
-			must(t, s.DropGroup(7, Tombstone{HardState: hard(4, 2, 0), LastEntry: EntryID{Index: 6, Term: 1}}))
-			must(t, s.DropGroup(8, Tombstone{LastEntry: EntryID{Index: 1, Term: 1}}))
-			must(t, s.DropGroup(9, Tombstone{HardState: hard(9, 0, 0)}))
-		},
-		want: `
-			group 7: term 4 vote 2 commit 0, tombstone 6:1, log [1, 0] behind term 0:
-			group 8: term 0 vote 0 commit 0, tombstone 1:1, log [1, 0] behind term 0:
-			group 9: term 9 vote 0 commit 0, log [1, 0] behind term 0:`,
-	},
-	{
-		name: "a tombstone stays beside a new log until the group is removed again",
-		run: func(t *testing.T, s Store) {
-			for group := range uint64(2) {
-				write(t, s, GroupWrite{Group: group, HardState: hard(3, 1, 1), Entries: entries(1, 1, 1)})
-				must(t, s.DropGroup(group, Tombstone{HardState: hard(4, 2, 0), LastEntry: EntryID{Index: 6, Term: 1}}))
-				write(t, s, GroupWrite{
-					Group: group, HardState: hard(5, 0, 5), InstallSnapshot: true, Snapshot: snapshot(t, s, group, 5, 1, "five"), Entries: entries(6, 5),
-				})
-			}
-			must(t, s.DropGroup(0, Tombstone{}))
-		},
-		want: `group 1: term 5 vote 0 commit 5, snapshot 5:1 "five", tombstone 6:1, log [6, 6] behind term 1: 6:5`,
 	},
 	{
 		name: "records of the node",
@@ -674,9 +646,6 @@ func contents(s Store) (string, error) {
 				return b.String(), err
 			}
 			fmt.Fprintf(&b, "snapshot %d:%d %q, ", m.Index, m.Term, data)
-		}
-		if e := g.TombstoneEntry; e != (EntryID{}) {
-			fmt.Fprintf(&b, "tombstone %d:%d, ", e.Index, e.Term)
 		}
 		es, err := s.Entries(g.Group, g.FirstIndex, g.LastIndex+1, math.MaxUint64)
 		if err != nil {

@@ -65,10 +65,8 @@ var workload = []step{
 	writing("a large entry", true, GroupWrite{Group: 2, Entries: []raftpb.Entry{{Index: 2, Term: 1, Data: make([]byte, 300<<10)}}}),
 	snapshotting("an installed snapshot", 40, GroupWrite{Group: 1, HardState: hard(3, 0, 40), InstallSnapshot: true, Entries: entries(41, 3)}),
 	snapshotting("a snapshot with compaction", 41, GroupWrite{Group: 1, HardState: hard(3, 0, 41), CompactTo: 41, CompactToTerm: 3}),
-	{"a dropped group", true, func(s Store) error { return s.DropGroup(2, Tombstone{}) }},
-	{"a replica that may come back", true, func(s Store) error {
-		return s.DropGroup(1, Tombstone{HardState: hard(3, 2, 0), LastEntry: EntryID{Index: 41, Term: 3}})
-	}},
+	{"a dropped group", true, func(s Store) error { return s.DropGroup(2) }},
+	{"a replica that may come back", true, func(s Store) error { return s.DropGroup(1) }},
 	writing("a term after the group was added again", true, GroupWrite{Group: 1, HardState: hard(4, 0, 0)}),
 	snapshotting("its first snapshot", 40, GroupWrite{Group: 1, HardState: hard(4, 0, 40), InstallSnapshot: true, Entries: entries(41, 3)}),
 	writing("the last entries", true, GroupWrite{Group: 1, Entries: entries(42, 3, 3)}, GroupWrite{Group: 3, Entries: entries(1, 3)}),

@@ -30,7 +30,7 @@ const (
 	kindSnapshot  groupRecordKind = 2 // encodeSnapshotMeta
 	kindCompacted groupRecordKind = 3 // encodeEntryID: the entry before the start of the log
 	kindEntry     groupRecordKind = 4 // raftpb.Entry
-	kindTombstone groupRecordKind = 5 // encodeEntryID: the last entry before DropGroup
+	kindTombstone groupRecordKind = 5 // encodeEntryID: GroupState.TombstoneEntry
 )
 
 const (

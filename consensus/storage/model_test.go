@@ -143,15 +143,11 @@ func (m *model) write(rt *rapid.T) {
 	}
 }
 
-// drop removes a group, with or without a tombstone.
+// drop removes a group.
 func (m *model) drop(rt *rapid.T) {
 	group := rapid.Uint64Range(1, 3).Draw(rt, "group")
-	var keep Tombstone
-	if rapid.Bool().Draw(rt, "keeps") {
-		keep = Tombstone{HardState: raftpb.HardState{Term: 1}, LastEntry: EntryID{Index: m.state(group).LastIndex, Term: 1}}
-	}
 	for _, s := range []Store{m.mem, m.pebble} {
-		if err := s.DropGroup(group, keep); err != nil {
+		if err := s.DropGroup(group); err != nil {
 			rt.Fatal(err)
 		}
 	}

@@ -349,47 +349,26 @@ func (s *PebbleStore) readEntries(group, lo, hi, maxBytes uint64) (entries []raf
 	return entries, nil
 }
 
-func (s *PebbleStore) DropGroup(id uint64, keep Tombstone) error {
+func (s *PebbleStore) DropGroup(id uint64) error {
 	s.writeMutex.Lock()
 	defer s.writeMutex.Unlock()
 	if err := s.checkUsable(); err != nil {
 		return err
 	}
-	left, err := tombstoneState(id, keep)
-	if err != nil {
-		return s.failPermanently(fmt.Errorf("removal of a group refused: %w", err))
-	}
 	s.mu.Lock()
 	delete(s.groups, id)
 	s.mu.Unlock()
 	s.beginCommit()
-	if err := s.encodeDrop(id, keep); err != nil {
+	lower, upper := groupBounds(id)
+	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
 		return s.failPermanently(err)
 	}
 	if err := s.commitBatch(true); err != nil {
 		return err
 	}
-	if !left.isEmpty() {
-		s.showGroup(left)
-	}
 	// After a crash at this point, the next open removes the files.
 	s.snapshotDir.removeReplaced(id, math.MaxUint64, "")
 	return nil
-}
-
-// encodeDrop encodes into the batch the deletion of all data of a group except keep.
-func (s *PebbleStore) encodeDrop(id uint64, keep Tombstone) error {
-	lower, upper := groupBounds(id)
-	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
-		return err
-	}
-	if keep.LastEntry != (EntryID{}) {
-		s.putRecord(groupRecordKey{Group: id, Kind: kindTombstone}, encodeEntryID(keep.LastEntry))
-	}
-	if raft.IsEmptyHardState(keep.HardState) {
-		return nil
-	}
-	return s.putHardState(id, keep.HardState)
 }
 
 func (s *PebbleStore) CreateSnapshot(group, index uint64) (SnapshotWriter, error) {

@@ -24,7 +24,7 @@ func TestSyncedNeverGoesBack(t *testing.T) {
 				for _, change := range []func() error{
 					func() error { return s.SetNodeRecord("key", []byte("value")) },
 					func() error { return s.Write([]GroupWrite{{Group: 7, HardState: hard(1, 1, 0)}}, true) },
-					func() error { return s.DropGroup(7, Tombstone{}) },
+					func() error { return s.DropGroup(7) },
 				} {
 					before := s.LastSyncedCommit()
 					if err := change(); err != nil {

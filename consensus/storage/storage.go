@@ -57,8 +57,8 @@ type GroupState struct {
 	FirstIndex, LastIndex uint64
 	// PreviousTerm is the term of the entry at FirstIndex-1.
 	PreviousTerm uint64
-	// TombstoneEntry is the last entry of the log that DropGroup removed; zero if the
-	// group was never dropped.
+	// TombstoneEntry is the last entry of a log that v0.2.0 has deleted, or zero. Format 4: this
+	// version only reads it.
 	TombstoneEntry EntryID
 }
 
@@ -67,11 +67,10 @@ type EntryID struct {
 	Index, Term uint64
 }
 
-// Tombstone is the record that DropGroup keeps of a removed replica (R21). Its LastEntry
-// stays until the next DropGroup, even if the replica is created again.
-type Tombstone struct {
-	HardState raftpb.HardState // Commit is 0, as there is no log
-	LastEntry EntryID          // the last entry of the removed log
+// IsAfter reports whether a log that ends with e is better than one that ends with o, as raft
+// compares them for a vote.
+func (e EntryID) IsAfter(o EntryID) bool {
+	return e.Term > o.Term || e.Term == o.Term && e.Index > o.Index
 }
 
 // GroupWrite changes one group. Its parts take effect in this order: an installed
@@ -108,9 +107,9 @@ type Store interface {
 	// returns ErrCompacted and ErrUnavailable like raft.Storage. The caller must not
 	// modify the entries. Entries does not wait for a Write that hangs in its fsync.
 	Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error)
-	// DropGroup atomically replaces all data of a group by the tombstone keep. The change
-	// is durable when DropGroup returns. An empty keep leaves no trace of the group.
-	DropGroup(group uint64, keep Tombstone) error
+	// DropGroup atomically deletes all data of a group. The change is durable when DropGroup
+	// returns.
+	DropGroup(group uint64) error
 
 	// CreateSnapshot starts a snapshot file. The file belongs to no group state until a
 	// Write names it.

@@ -19,13 +19,6 @@ func (s GroupState) isEmpty() bool {
 	return raft.IsEmptyHardState(s.HardState) && s.Snapshot.Index == 0 && s.FirstIndex == 1 && s.LastIndex == 0 && s.TombstoneEntry == EntryID{}
 }
 
-// tombstoneState returns the state of a group after DropGroup.
-func tombstoneState(group uint64, keep Tombstone) (GroupState, error) {
-	s := newGroupState(group)
-	s.HardState, s.TombstoneEntry = keep.HardState, keep.LastEntry
-	return s, s.checkInvariants()
-}
-
 // sortStates removes the empty states and orders the others by group id.
 func sortStates(states []GroupState) []GroupState {
 	states = slices.DeleteFunc(states, GroupState.isEmpty)

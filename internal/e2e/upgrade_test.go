@@ -74,7 +74,7 @@ func format(url string) int64 { return proc.GetJSON(url, "/v1/cluster").NumberFi
 // A cluster of the last release is upgraded node by node, under load. No lock may have
 // two holders, tokens must grow, and all grants must stay, with either version as the
 // leader. In between, nodes of both versions must serve requests, grant multi-locks and
-// move namespaces together.
+// move namespaces and replicas together.
 func TestRollingUpgrade(t *testing.T) {
 	last := lastRelease(t)
 	c := proc.NewCluster(t, proc.Options{})
@@ -124,6 +124,9 @@ func TestRollingUpgrade(t *testing.T) {
 			driver := c.Nodes[2*i].Name
 			retry(t, 10*time.Second, func() proc.Response { return proc.PostJSON(e.url(), "/v1/cluster/groups/0/leader", m{"node": driver}) })
 			e.change("POST", "/v1/cluster/groups", m{"add": 1})
+		}
+		for _, replicas := range []int{1, 3} { // nodes of either version lose replicas and get new ones (R21)
+			e.change("PUT", "/v1/cluster/replicas", m{"replicas": replicas})
 		}
 		before := e.pairs.Load()
 		proc.Eventually(t, 20*time.Second, "clients continue", func() bool { return e.pairs.Load() > before+2*int64(len(e.locks)) })

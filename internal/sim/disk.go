@@ -27,6 +27,9 @@ type simulatedDisk struct {
 	// is. newestStore keeps the newer data meanwhile.
 	copiedCommit uint64
 	newestStore  *memstore.Store
+
+	// acknowledgedAs has the last replica of each group that has acknowledged entries on this disk.
+	acknowledgedAs map[consensus.GroupID]consensus.ReplicaID
 }
 
 var (

@@ -63,9 +63,9 @@ func (w *simulatedNetwork) drawLatency(x *networkLink) time.Duration {
 // reordered.
 func (w *simulatedNetwork) sendRaftMessage(from *simulatedNode, id consensus.GroupID, m raftpb.Message) {
 	s := w.sim
-	from.traceEvent("send", uint64(id)<<32|m.To, uint64(m.Type)<<48|m.Index, func() string { return describeMessage(m) })
+	from.traceEvent("send", uint64(id)<<48|m.To, uint64(m.Type)<<48|m.Index, func() string { return describeMessage(m) })
 	s.reference.checkSentMessage(from, id, m)
-	to := w.nodeWithID(consensus.NodeID(m.To))
+	to := w.nodeWithID(consensus.NodeOf(m.To))
 	if to == nil || !from.knowsMember(to) || w.isKeptApart(from, to) {
 		w.reportUndeliverable(from, id, m)
 		return
@@ -106,7 +106,7 @@ func (w *simulatedNetwork) sendRaftMessage(from *simulatedNode, id consensus.Gro
 }
 
 func (w *simulatedNetwork) receiveRaftMessage(to, from *simulatedNode, id consensus.GroupID, m raftpb.Message) {
-	to.traceEvent("receive", uint64(id)<<32|m.From, uint64(m.Type)<<48|m.Index, func() string { return describeMessage(m) })
+	to.traceEvent("receive", uint64(id)<<48|m.From, uint64(m.Type)<<48|m.Index, func() string { return describeMessage(m) })
 	if g := to.hostedGroups[id]; g != nil && to.knowsMember(from) && !w.isKeptApart(from, to) {
 		m.Entries = slices.Clone(m.Entries)
 		g.receiveMessage(m)
@@ -114,16 +114,16 @@ func (w *simulatedNetwork) receiveRaftMessage(to, from *simulatedNode, id consen
 }
 
 func describeMessage(m raftpb.Message) string {
-	return fmt.Sprintf("%s %d->%d term %d log %d/%d commit %d entries %d reject %v ctx %x", m.Type, m.From, m.To, m.Term, m.LogTerm, m.Index, m.Commit, len(m.Entries), m.Reject, m.Context)
+	return fmt.Sprintf("%s %x->%x term %d log %d/%d commit %d entries %d reject %v ctx %x", m.Type, m.From, m.To, m.Term, m.LogTerm, m.Index, m.Commit, len(m.Entries), m.Reject, m.Context)
 }
 
 // reportUndeliverable reports a message to its sender if the receiver does not exist or
 // is not a member that the sender knows.
 func (w *simulatedNetwork) reportUndeliverable(from *simulatedNode, id consensus.GroupID, m raftpb.Message) {
-	to := consensus.NodeID(m.To)
+	to := consensus.NodeOf(m.To)
 	w.reportUnreachable(from, id, to)
 	if g := from.hostedGroups[id]; m.Type == raftpb.MsgSnap && g != nil {
-		g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(to, false) })
+		g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(consensus.ReplicaID(m.To), false) })
 	}
 }
 
@@ -152,7 +152,7 @@ func (w *simulatedNetwork) sendSnapshot(from, to *simulatedNode, id consensus.Gr
 		}
 		isReported = true
 		if g := from.hostedGroups[id]; g != nil {
-			g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(to.id, ok) })
+			g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(consensus.ReplicaID(m.To), ok) })
 		}
 	}
 	s.scheduleEvent(from, 5*time.Second, func() { reportResult(false) }) // the receiver may end without an answer

@@ -92,8 +92,8 @@ type plannedShutdown struct {
 
 // topologyAdoption is the latest adoption of a topology.
 type topologyAdoption struct {
-	topology  *routing.Topology
-	isRunning bool // or scheduled
+	topology    *routing.Topology
+	isScheduled bool
 }
 
 // newSimulatedNode adds a machine with an empty disk. Without founders the node joins the
@@ -103,7 +103,7 @@ func newSimulatedNode(s *Sim, name string, founders []routing.Member) *simulated
 		sim: s, name: name, initialMembers: founders,
 		clock: nodeClock{rate: 1 + (s.rng.Float64()-0.5)/100, wallClockOffset: s.randomDuration(-time.Hour, time.Hour)},
 	}
-	n.disk = simulatedDisk{node: n, store: memstore.New()}
+	n.disk = simulatedDisk{node: n, store: memstore.New(), acknowledgedAs: make(map[consensus.GroupID]consensus.ReplicaID)}
 	s.network.machineCount++
 	s.nodes = append(s.nodes, n)
 	return n
@@ -197,7 +197,7 @@ func (n *simulatedNode) enterCluster() error {
 	if cluster != "" || !slices.Contains(voters, n.id) {
 		voters = nil // the group's leader adds this node
 	}
-	if err := n.startReplica(routing.SystemGroup, voters, n.clusterCore.NewSystemMachine()); err != nil {
+	if err := n.startReplica(routing.SystemGroup, consensus.NewReplicaID(n.id, 0), voters, n.clusterCore.NewSystemMachine()); err != nil {
 		return err
 	}
 	n.tickReplicas()
@@ -222,10 +222,11 @@ func (n *simulatedNode) localReplica(id consensus.GroupID) routing.GroupClient {
 	return nil
 }
 
-func (n *simulatedNode) startReplica(id consensus.GroupID, voters []consensus.NodeID, sm consensus.StateMachine) error {
+func (n *simulatedNode) startReplica(id consensus.GroupID, replica consensus.ReplicaID, voters []consensus.NodeID, sm consensus.StateMachine) error {
+	n.checkStartedReplica(id, replica)
 	w := &checkedMachine{StateMachine: sm, node: n, group: id}
 	r, err := consensus.OpenReplica(consensus.ReplicaConfig{
-		Node: n.id, Boot: n.bootID, Group: id, InitialVoters: voters, StateMachine: w, Store: n.disk.store,
+		ID: replica, Boot: n.bootID, Group: id, InitialVoters: voters, StateMachine: w, Store: n.disk.store,
 		Heartbeat: heartbeatInterval, ElectionTimeout: n.sim.electionTimeout(), SnapshotBytes: n.sim.replicaSettings.snapshotBytes, KeptEntries: n.sim.replicaSettings.keptEntries, ReplayBounds: n.replaySpeed.bounds,
 		Now: n.localClock, Logger: zerolog.Nop(),
 	})
@@ -240,7 +241,7 @@ func (n *simulatedNode) startReplica(id consensus.GroupID, voters []consensus.No
 	return nil
 }
 
-// removeReplica stops a replica and deletes its data, but for the tombstone.
+// removeReplica stops a replica that the node should no longer have.
 func (n *simulatedNode) removeReplica(id consensus.GroupID) error {
 	if g := n.hostedGroups[id]; g != nil {
 		n.traceEvent("remove", uint64(id), 0, nil)
@@ -252,16 +253,16 @@ func (n *simulatedNode) removeReplica(id consensus.GroupID) error {
 			g.noteReplicaStep("delete", n.id)
 		}
 	}
-	return consensus.DropReplica(n.disk.store, id)
+	return nil
 }
 
 // scheduleAdoption schedules the adoption of a new topology, at times with a long delay.
 // A real node does it in another goroutine.
 func (n *simulatedNode) scheduleAdoption() {
-	if n.adoption.isRunning || n.clusterCore.LearnedTopology() == n.adoption.topology {
+	if n.adoption.isScheduled || n.clusterCore.LearnedTopology() == n.adoption.topology {
 		return
 	}
-	n.adoption.isRunning = true
+	n.adoption.isScheduled = true
 	d := n.sim.randomDuration(0, 2*time.Millisecond)
 	if n.sim.randomChance(0.1) {
 		d = n.sim.randomDuration(0, 300*time.Millisecond)
@@ -270,36 +271,14 @@ func (n *simulatedNode) scheduleAdoption() {
 }
 
 // adoptTopology starts, removes and connects according to the newest topology that the
-// node has applied. If a replica may have to go, the node first asks the system group's
-// leader.
+// node has applied.
 func (n *simulatedNode) adoptTopology() {
-	n.adoption.topology = n.clusterCore.LearnedTopology()
-	n.applyTopology()
-	if n.bootID == 0 || !n.clusterCore.Unconfirmed {
-		n.adoption.isRunning = false
-		return
-	}
-	e, confirm := n.clusterCore.NewConfirmation()
-	n.runRequest(e, func(error) {
-		confirm()
-		n.applyTopology()
-		if n.bootID != 0 && n.clusterCore.Unconfirmed {
-			n.scheduleAfter(n.trueTimeUntil(n.localClock()+sharding.ConfirmPause), n.adoptTopology)
-			return
-		}
-		n.adoption.isRunning = false
-		n.scheduleAdoption()
-	})
-}
-
-// applyTopology applies the topology of the present adoption to this node.
-func (n *simulatedNode) applyTopology() {
+	n.adoption = topologyAdoption{topology: n.clusterCore.LearnedTopology()}
 	err := n.peerRegistry.SetClusterID(n.adoption.topology.ClusterID)
 	if err == nil {
 		err = n.clusterCore.AdoptTopology(n.adoption.topology, sharding.ReplicaHost{
 			SetMembers: n.setMembers, OnRetired: n.retireProcess,
-			StartReplica: n.startReplica, RemoveReplica: n.removeReplica, StoredGroups: func() ([]consensus.GroupID, error) { return consensus.StoredGroups(n.disk.store) },
-			PersistAdoptedIndex: func(index uint64) error { return sharding.PersistAdoptedIndex(n.disk.store, index) },
+			StartReplica: n.startReplica, StopReplica: n.removeReplica, Store: n.disk.store,
 		})
 	}
 	if err != nil {

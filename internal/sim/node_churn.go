@@ -206,9 +206,16 @@ func (g *replicaShell) noteMemberSteps(was, is consensus.ReplicaStatus) {
 	}
 }
 
-// checkNewVoter reports a voter without any entry of the group's log (R21). A late
-// acknowledgement by an earlier replica of the same node could make the leader promote it
-// too early.
+// checkStartedReplica reports a replica that starts without the entries that it has acknowledged, or
+// after a later replica of its node (R21). The node's peers refuse a reverted disk.
+func (n *simulatedNode) checkStartedReplica(group consensus.GroupID, id consensus.ReplicaID) {
+	last := n.disk.acknowledgedAs[group]
+	if n.disk.copiedCommit == 0 && (id < last || id == last && n.disk.store.DurableState(uint64(group)).LastIndex == 0) {
+		n.sim.reportViolation("R21: node %d uses the id %#x of a deleted replica of group %d again", n.id, id, group)
+	}
+}
+
+// checkNewVoter reports a voter without any entry of the group's log (R21).
 func (g *replicaShell) checkNewVoter(id consensus.NodeID) {
 	n := g.node.sim.network.nodeWithID(id)
 	if n == nil {
@@ -218,7 +225,7 @@ func (g *replicaShell) checkNewVoter(id consensus.NodeID) {
 	if n.disk.newestStore != nil { // a reverted disk has lost the log that the node acknowledged
 		store = n.disk.newestStore
 	}
-	if st := store.DurableState(uint64(g.id)); st.LastIndex == 0 && st.TombstoneEntry.Index == 0 {
+	if st := store.DurableState(uint64(g.id)); st.LastIndex == 0 {
 		g.node.sim.reportViolation("R21: node %d is a voter of group %d without any of its log", id, g.id)
 	}
 }

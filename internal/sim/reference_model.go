@@ -200,6 +200,9 @@ func (w *referenceModel) checkSentMessage(n *simulatedNode, id consensus.GroupID
 			wrong = "gives a vote that is not on its disk"
 		}
 	case raftpb.MsgAppResp:
+		if !m.Reject && m.Index > 0 && n.disk.copiedCommit == 0 {
+			n.disk.acknowledgedAs[id] = consensus.ReplicaID(m.From)
+		}
 		// An acknowledgement of an earlier term can name entries that the disk has
 		// replaced since. It does no harm: a quorum without these entries has elected the
 		// later leader, so the old leader never counts a quorum for them.

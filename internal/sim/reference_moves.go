@@ -384,11 +384,15 @@ func (s *Sim) checkRangeOwnership() error {
 		if hashState(n.hostedGroups[routing.SystemGroup].checkedMachine.Snapshot()) != state {
 			return fmt.Errorf("nodes %d and %d differ in the state of the system group", s.nodes[0].id, n.id)
 		}
-		stored, err := consensus.StoredGroups(n.disk.store)
+		stored, err := n.disk.store.GroupStates()
 		if err != nil {
 			return err
 		}
-		for _, id := range append(stored, n.groupIDs()...) {
+		ids := n.groupIDs()
+		for _, st := range stored {
+			ids = append(ids, consensus.GroupID(st.Group))
+		}
+		for _, id := range ids {
 			if id != routing.SystemGroup && !slices.Contains(t.Group(id).GetReplicas(), uint64(n.id)) {
 				return fmt.Errorf("node %d still has a replica of group %d, which was removed there", n.id, id)
 			}

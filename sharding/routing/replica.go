@@ -68,7 +68,7 @@ func membersOfGroup(g GroupClient) *shardpb.Members {
 	st := g.Status()
 	m := &shardpb.Members{
 		Leader: uint64(st.Leader), Voters: NodeNumbers(st.Voters), Learners: NodeNumbers(st.Learners), CaughtUp: []uint64{uint64(st.Leader)},
-		Applied: g.AppliedIndex(), Changing: st.IsChangingMembers,
+		Applied: g.AppliedIndex(), Changing: st.IsChangingMembers, ReplicaIds: st.ReplicaIDs,
 	}
 	for _, p := range g.Progress() {
 		if p.HasCaughtUp {
@@ -124,11 +124,14 @@ func EncodeMemberChange(c consensus.MemberChange, basedOn uint64) *shardpb.Chang
 // DecodeMemberChange returns the change that a request asks for. It names no node if the kind
 // is unknown.
 func DecodeMemberChange(q *shardpb.ChangeMember) consensus.MemberChange {
-	c := consensus.MemberChange{AddLearners: NodeIDs(q.AddLearners), Promote: NodeIDs(q.Promote), Remove: NodeIDs(q.Remove)}
+	c := consensus.MemberChange{Promote: NodeIDs(q.Promote), Remove: NodeIDs(q.Remove)}
+	for _, id := range q.AddLearners {
+		c.AddLearners = append(c.AddLearners, consensus.ReplicaID(id))
+	}
 	node := consensus.NodeID(q.Node)
 	switch q.Kind {
 	case addLearnerKind:
-		c.AddLearners = append(c.AddLearners, node)
+		c.AddLearners = append(c.AddLearners, consensus.ReplicaID(node))
 	case promoteKind:
 		c.Promote = append(c.Promote, node)
 	case removeKind:
@@ -137,8 +140,8 @@ func DecodeMemberChange(q *shardpb.ChangeMember) consensus.MemberChange {
 	return c
 }
 
-// NodeNumbers converts the ids of nodes for a message.
-func NodeNumbers(ids []consensus.NodeID) (numbers []uint64) {
+// NodeNumbers converts the ids of nodes or replicas for a message.
+func NodeNumbers[ID consensus.NodeID | consensus.ReplicaID](ids []ID) (numbers []uint64) {
 	for _, id := range ids {
 		numbers = append(numbers, uint64(id))
 	}

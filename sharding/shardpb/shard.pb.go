@@ -4120,9 +4120,13 @@ type Group struct {
 	// Founders that have lost their replica. If they get a new one, it starts empty, like
 	// that of any later node.
 	RemovedFounders []uint64 `protobuf:"varint,6,rep,packed,name=removed_founders,json=removedFounders,proto3" json:"removed_founders,omitempty"`
-	FirstCounter    uint64   `protobuf:"varint,30,opt,name=first_counter,json=firstCounter,proto3" json:"first_counter,omitempty"` // with ranges: as in lockd.lease.v1.ClaimInitialRanges
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Since format 5: the consensus.ReplicaID of each of replicas whose number is not 0, and the last
+	// number that was given.
+	ReplicaIds        []uint64 `protobuf:"varint,7,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	LastReplicaNumber uint32   `protobuf:"varint,8,opt,name=last_replica_number,json=lastReplicaNumber,proto3" json:"last_replica_number,omitempty"`
+	FirstCounter      uint64   `protobuf:"varint,30,opt,name=first_counter,json=firstCounter,proto3" json:"first_counter,omitempty"` // with ranges: as in lockd.lease.v1.ClaimInitialRanges
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Group) Reset() {
@@ -4195,6 +4199,20 @@ func (x *Group) GetRemovedFounders() []uint64 {
 		return x.RemovedFounders
 	}
 	return nil
+}
+
+func (x *Group) GetReplicaIds() []uint64 {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
+func (x *Group) GetLastReplicaNumber() uint32 {
+	if x != nil {
+		return x.LastReplicaNumber
+	}
+	return 0
 }
 
 func (x *Group) GetFirstCounter() uint64 {
@@ -6025,8 +6043,8 @@ type ChangeMember struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"` // 1: add_learners, 2: promote, 3: remove
 	Node          uint64                 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	BasedOn       uint64                 `protobuf:"varint,3,opt,name=based_on,json=basedOn,proto3" json:"based_on,omitempty"` // Members.applied; the change is dropped if the members have changed since
-	AddLearners   []uint64               `protobuf:"varint,4,rep,packed,name=add_learners,json=addLearners,proto3" json:"add_learners,omitempty"`
+	BasedOn       uint64                 `protobuf:"varint,3,opt,name=based_on,json=basedOn,proto3" json:"based_on,omitempty"`                    // Members.applied; the change is dropped if the members have changed since
+	AddLearners   []uint64               `protobuf:"varint,4,rep,packed,name=add_learners,json=addLearners,proto3" json:"add_learners,omitempty"` // each a consensus.ReplicaID; the other lists have nodes
 	Promote       []uint64               `protobuf:"varint,5,rep,packed,name=promote,proto3" json:"promote,omitempty"`
 	Remove        []uint64               `protobuf:"varint,6,rep,packed,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -6115,7 +6133,8 @@ type Members struct {
 	// changing is set while a change of the members is under way. Another one is refused until
 	// then. Meanwhile, voters has the old and the new ones.
 	Changing      bool     `protobuf:"varint,7,opt,name=changing,proto3" json:"changing,omitempty"`
-	CaughtUp      []uint64 `protobuf:"varint,8,rep,packed,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"` // members that are up and near the end of the leader's log, and the leader
+	CaughtUp      []uint64 `protobuf:"varint,8,rep,packed,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`       // members that are up and near the end of the leader's log, and the leader
+	ReplicaIds    []uint64 `protobuf:"varint,9,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"` // since format 5: the consensus.ReplicaID of each member
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6195,6 +6214,13 @@ func (x *Members) GetChanging() bool {
 func (x *Members) GetCaughtUp() []uint64 {
 	if x != nil {
 		return x.CaughtUp
+	}
+	return nil
+}
+
+func (x *Members) GetReplicaIds() []uint64 {
+	if x != nil {
+		return x.ReplicaIds
 	}
 	return nil
 }
@@ -6876,14 +6902,17 @@ const file_shard_proto_rawDesc = "" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
 	"\x04uses\x18\x03 \x01(\rR\x04uses\x12+\n" +
-	"\x12expires_at_unix_ms\x18\x04 \x01(\x03R\x0fexpiresAtUnixMs\"\xf0\x01\n" +
+	"\x12expires_at_unix_ms\x18\x04 \x01(\x03R\x0fexpiresAtUnixMs\"\xc1\x02\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x1a\n" +
 	"\bfounders\x18\x03 \x03(\x04R\bfounders\x121\n" +
 	"\x06ranges\x18\x04 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x1a\n" +
 	"\breplicas\x18\x05 \x03(\x04R\breplicas\x12)\n" +
-	"\x10removed_founders\x18\x06 \x03(\x04R\x0fremovedFounders\x12#\n" +
+	"\x10removed_founders\x18\x06 \x03(\x04R\x0fremovedFounders\x12\x1f\n" +
+	"\vreplica_ids\x18\a \x03(\x04R\n" +
+	"replicaIds\x12.\n" +
+	"\x13last_replica_number\x18\b \x01(\rR\x11lastReplicaNumber\x12#\n" +
 	"\rfirst_counter\x18\x1e \x01(\x04R\ffirstCounter\"\xc7\x02\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -7050,7 +7079,7 @@ const file_shard_proto_rawDesc = "" +
 	"\bbased_on\x18\x03 \x01(\x04R\abasedOn\x12!\n" +
 	"\fadd_learners\x18\x04 \x03(\x04R\vaddLearners\x12\x18\n" +
 	"\apromote\x18\x05 \x03(\x04R\apromote\x12\x16\n" +
-	"\x06remove\x18\x06 \x03(\x04R\x06remove\"\xce\x01\n" +
+	"\x06remove\x18\x06 \x03(\x04R\x06remove\"\xef\x01\n" +
 	"\aMembers\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
@@ -7060,7 +7089,9 @@ const file_shard_proto_rawDesc = "" +
 	"namespaces\x18\x06 \x01(\x04R\n" +
 	"namespaces\x12\x1a\n" +
 	"\bchanging\x18\a \x01(\bR\bchanging\x12\x1b\n" +
-	"\tcaught_up\x18\b \x03(\x04R\bcaughtUpJ\x04\b\x04\x10\x05\")\n" +
+	"\tcaught_up\x18\b \x03(\x04R\bcaughtUp\x12\x1f\n" +
+	"\vreplica_ids\x18\t \x03(\x04R\n" +
+	"replicaIdsJ\x04\b\x04\x10\x05\")\n" +
 	"\x13TransferLeaderQuery\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\"`\n" +
 	"\n" +

@@ -277,13 +277,18 @@ func (c *realm) changeMember(id consensus.GroupID, q *shardpb.ChangeMember) {
 		return // as the leader of the group does
 	}
 	change := routing.DecodeMemberChange(q)
+	var added []consensus.NodeID
+	for _, id := range change.AddLearners {
+		added = append(added, consensus.NodeOf(id))
+	}
 	without := func(all []uint64) []uint64 {
-		named := routing.NodeNumbers(slices.Concat(change.AddLearners, change.Promote, change.Remove))
+		named := routing.NodeNumbers(slices.Concat(added, change.Promote, change.Remove))
 		return slices.DeleteFunc(slices.Clone(all), func(n uint64) bool { return slices.Contains(named, n) })
 	}
 	next := &shardpb.Members{Leader: m.Leader, Voters: without(m.Voters), Learners: without(m.Learners), Applied: m.Applied + 1}
 	next.Voters = append(next.Voters, routing.NodeNumbers(change.Promote)...)
-	next.Learners = append(next.Learners, routing.NodeNumbers(change.AddLearners)...)
+	next.Learners = append(next.Learners, routing.NodeNumbers(added)...)
+	next.ReplicaIds = slices.DeleteFunc(slices.Concat(m.ReplicaIds, q.AddLearners), func(id uint64) bool { return slices.Contains(change.Remove, consensus.NodeOf(id)) })
 	for _, n := range change.Promote {
 		if !slices.Contains(m.Learners, uint64(n)) {
 			c.t.Errorf("group %d: node %d is promoted, and is no learner", id, n)
@@ -790,5 +795,30 @@ func TestInitialVoters(t *testing.T) {
 		if begin, hosted := InitialVoters(g, node); !slices.Equal(begin, want.begin) || hosted != want.hosted {
 			t.Errorf("node %d: begins with %v, hosted %v", node, begin, hosted)
 		}
+	}
+}
+
+// setFormat gives the cluster and all of its nodes a format.
+func (c *realm) setFormat(format uint64) {
+	c.sys.State.Format = format
+	for _, n := range c.sys.State.Nodes {
+		n.Format = format
+	}
+}
+
+// R21: once all nodes know of numbers, a node that returns to a group has a new one each time.
+func TestR21ReplicaNumberIsNotUsedAgain(t *testing.T) {
+	c := newRealm(t, 1, "n1", "n2", "n3")
+	c.setFormat(4)
+	for round, want := range [][]uint64{{2, 3}, {1<<32 | 2, 2<<32 | 3}, {3<<32 | 2, 4<<32 | 3}} {
+		c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_REPLICAS, Number: 1})
+		if round == 2 { // a late request adds a replica that is gone
+			c.changeMember(1, &shardpb.ChangeMember{BasedOn: c.nodes[1].Applied, AddLearners: []uint64{1<<32 | 2}})
+		}
+		c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_SET_REPLICAS, Number: 3})
+		if m := c.nodes[1]; !slices.Equal(m.ReplicaIds, want) || len(m.Voters) != 3 {
+			t.Errorf("round %d: voters %v, added %x, want %x", round, m.Voters, m.ReplicaIds, want)
+		}
+		c.setFormat(5)
 	}
 }

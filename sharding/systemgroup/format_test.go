@@ -68,7 +68,7 @@ func writeSystemFormat(t *testing.T) {
 	}
 	c := newRealm(t, 2, "n1", "n2", "n3")
 	c.entry(registering(&shardpb.Node{Id: 1, Name: "n1", Listen: "rest", PeerListen: "peer", Store: "s", Version: "v1", Format: lease.Format}))
-	c.entry(joiningAs(&shardpb.Node{Name: "n4", Nonce: []byte("n4"), Format: 1}, 1))
+	c.entry(joiningAs(&shardpb.Node{Name: "n4", Nonce: []byte("n4"), Format: lease.Format}, 1))
 	c.run()
 	c.ask(addGroupsChange(1))
 	c.ask(&shardpb.Change{Kind: shardpb.ChangeKind_CHANGE_REMOVE_GROUP, Group: 1})

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
@@ -165,7 +166,12 @@ func (s *StateMachine) admitNode(index uint64, a *shardpb.AddNode, at int64) *sh
 	return &shardpb.SystemApplied{Node: s.State.LastNode, Change: index}
 }
 
-// recordPlacement records that a node gets a replica of a group, or has lost it.
+// NumberedReplicasFormat is the format since which each new replica of a data group gets a number
+// of its own (R21). Before, all replicas have the number 0.
+const NumberedReplicasFormat = 5
+
+// recordPlacement records that a node gets a replica of a group, or has lost it. Replicas of the system
+// group need no numbers, because no node deletes its own.
 func (s *StateMachine) recordPlacement(p *shardpb.PlaceReplica) *shardpb.SystemApplied {
 	g := s.findGroup(p.GetGroup())
 	if p.GetGroup() == uint64(routing.SystemGroup) {
@@ -182,12 +188,17 @@ func (s *StateMachine) recordPlacement(p *shardpb.PlaceReplica) *shardpb.SystemA
 	}
 	if p.Removed {
 		g.Replicas = slices.DeleteFunc(g.Replicas, func(n uint64) bool { return n == p.Node })
+		g.ReplicaIds = slices.DeleteFunc(g.ReplicaIds, func(id uint64) bool { return consensus.NodeOf(id) == consensus.NodeID(p.Node) })
 		if slices.Contains(g.Founders, p.Node) && !slices.Contains(g.RemovedFounders, p.Node) {
 			g.RemovedFounders = append(g.RemovedFounders, p.Node)
 		}
 	} else {
 		g.Replicas = append(g.Replicas, p.Node)
 		slices.Sort(g.Replicas)
+		if g != s.State.System && s.State.Format >= NumberedReplicasFormat {
+			g.LastReplicaNumber++
+			g.ReplicaIds = append(g.ReplicaIds, uint64(consensus.NewReplicaID(consensus.NodeID(p.Node), g.LastReplicaNumber)))
+		}
 	}
 	if c := s.currentChange(); c != nil && ChangesReplicas(c) {
 		c = edited(&s.State.Changes, c)

@@ -15,7 +15,7 @@ import (
 
 // A change of the nodes moves one replica at a time:
 //
-//	Place       system log   the node starts an empty replica
+//	Place       system log   the node starts an empty replica with a new number
 //	AddLearner  the group    the replica gets the group's snapshot and log
 //	Voters      the group    the replica has caught up, and gets the vote of the one that goes
 //	Place gone  system log   the node of that replica deletes it
@@ -202,8 +202,13 @@ func (o *clusterController) repairMembers(g *shardpb.Group, want []ring.Host, m 
 	}
 	isWanted := func(n uint64) bool { return slices.ContainsFunc(want, func(h ring.Host) bool { return h.Node == n }) }
 	for _, h := range want {
-		if !slices.Contains(m.Voters, h.Node) && !slices.Contains(m.Learners, h.Node) {
-			o.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.NodeID{consensus.NodeID(h.Node)}})
+		node := consensus.NodeID(h.Node)
+		switch placed := consensus.ReplicaOn(node, g.ReplicaIds); {
+		case !slices.Contains(m.Voters, h.Node) && !slices.Contains(m.Learners, h.Node):
+			o.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.ReplicaID{placed}})
+			return
+		case consensus.ReplicaOn(node, m.ReplicaIds) < placed: // a late request has added a replica that is gone
+			o.changeMembers(g, m, consensus.MemberChange{Remove: []consensus.NodeID{node}})
 			return
 		}
 	}

@@ -132,7 +132,7 @@ func TestSystemGroupGetsANewFormat(t *testing.T) {
 	if s.HasNewFormat() {
 		t.Fatalf("the first format %d is new", s.State.Format)
 	}
-	s.State.Format = lease.Format - 1
+	s.State.Format, s.State.Nodes[0].Format = lease.Format-1, lease.Format
 	n := &shardpb.Node{Id: 2, Name: "n2", Format: lease.Format}
 	applyAll(s, shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RegisterNode{RegisterNode: &shardpb.RegisterNode{Node: n}}}))
 	if s.State.Format != lease.Format || !s.HasNewFormat() {

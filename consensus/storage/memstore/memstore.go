@@ -305,7 +305,7 @@ func emptyState(group uint64) storage.GroupState {
 }
 
 func isEmptyState(s storage.GroupState) bool {
-	return s.LastIndex == 0 && raft.IsEmptyHardState(s.HardState) && s.TombstoneEntry == storage.EntryID{}
+	return s.LastIndex == 0 && raft.IsEmptyHardState(s.HardState)
 }
 
 func (m *diskImage) applyWrites(writes []storage.GroupWrite) {
@@ -376,21 +376,11 @@ func (s *Store) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) 
 	return slices.Clip(entries), nil
 }
 
-func (s *Store) DropGroup(group uint64, keep storage.Tombstone) error {
+func (s *Store) DropGroup(group uint64) error {
 	if err := s.reachFailpoint(BeforeWrite); err != nil {
 		return err
 	}
-	left := emptyState(group)
-	left.HardState, left.TombstoneEntry = keep.HardState, keep.LastEntry
-	if _, err := left.AfterWrite(&storage.GroupWrite{Group: group}); err != nil {
-		return s.failPermanently(fmt.Errorf("removal of a group refused: %w", err))
-	}
-	if err := s.applyChange(func(m *diskImage) {
-		delete(m.groups, group)
-		if !isEmptyState(left) {
-			m.groups[group] = &groupImage{state: left}
-		}
-	}, true); err != nil {
+	if err := s.applyChange(func(m *diskImage) { delete(m.groups, group) }, true); err != nil {
 		return err
 	}
 	s.mu.Lock()
