@@ -158,6 +158,9 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 			denied = append(denied, *op)
 		}
 	}
+	if len(g.possibleAcquires) > 0 { // of the others, only a later grant to the lease is a sign of this one
+		retried = slices.DeleteFunc(retried, func(op Operation) bool { return op.Token <= g.token || op.Lease != g.lease })
+	}
 	if !g.isAnswered() && (!g.wasReported(EventAcquired) || g.wasReported(EventReleased) || g.wasReported(EventExpired) || g.wasReported(EventForced)) {
 		g.possibleAcquires = append(g.possibleAcquires, retried...)
 	}
