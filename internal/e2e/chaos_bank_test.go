@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/faults"
 	"lockd/internal/history"
 	"lockd/internal/proc"
 	"lockd/internal/users"
@@ -398,7 +399,7 @@ func (b *bank) strike(f fault) {
 	b.network.HealLinks()
 	took := b.awaitTransfers(b.now())
 	elected := b.electedSince(before)
-	if f.effect == deposes && elected <= 0 {
+	if f.effect == faults.Deposes && elected <= 0 {
 		b.Fatalf("%s: no leader was elected", f.name)
 	}
 	b.Logf("%s: %d new terms, transfers everywhere %s after it", f.name, elected, took.Round(time.Millisecond))

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/faults"
 	"lockd/internal/proc"
 	"lockd/internal/users"
 )
@@ -38,17 +39,8 @@ type nemesis struct {
 type fault struct {
 	name   string
 	strike func(n *nemesis) error
-	effect effect
+	effect faults.Effect // on the selected group
 }
-
-// effect is the required effect of a fault on the selected group.
-type effect int
-
-const (
-	disturbs effect = iota // any effect is allowed
-	deposes                // another leader is elected
-	spares                 // the group continues to grant locks during the fault
-)
 
 // pastTTL is longer than the TTL of every lease of the users.
 const pastTTL = users.MaxTTL + time.Second
@@ -58,36 +50,28 @@ var (
 	lossy = proc.LinkConditions{DropRate: 0.1, DuplicateRate: 0.1}
 )
 
-// faults has all faults. Changes of the wall clock are missing, because they cannot be
+// allFaults has all faults. Changes of the wall clock are missing, because they cannot be
 // limited to one process. libfaketime replaces functions of libc, but Go reads the clock
 // from the vDSO, even in a binary that is linked with libc. A time namespace changes only
 // the monotonic clocks. The machine's own clock is also the clock of the test. The
 // simulator covers these faults.
-var faults = []fault{
-	{"kill -9 of the leader", killLeader, deposes},
-	{"kill -9 of a follower", killFollower, spares},
-	{"kill -9 of all", killAll, deposes},
-	{"leader is paused for 0.5 s", pauseLeader(500 * time.Millisecond), disturbs},
-	{"leader is paused for 2 s", pauseLeader(2 * time.Second), deposes},
-	{"leader is paused for longer than every TTL", pauseLeader(pastTTL), deposes},
-	{"follower is paused for longer than every TTL", pauseFollower, spares},
-	{"leader cut off from the others", cutLeader(proc.CutLink, proc.CutLink), deposes},
-	{"follower cut off from the others", cutFollower, spares},
-	{"leader sends but does not receive", cutLeader(proc.LinkConditions{}, proc.CutLink), deposes},
-	{"leader receives but does not send", cutLeader(proc.CutLink, proc.LinkConditions{}), deposes},
-	{"link between the leader and one follower is cut, a third node reaches both", bridge, disturbs},
-	{"all links slow, packets overtake each other", shape(slow), disturbs},
-	{"all links lose and duplicate packets", shape(lossy), disturbs},
-	{"answers to clients are lost", loseAnswers, disturbs},
-	{"full disk of one node", fillDisk, disturbs},
-	{"rolling restart", rollingRestart, disturbs},
-	{"groups are added and removed while links fail, or a node is drained", regroup(oneOf(drain, linksFail)), disturbs},
-	{"groups are added and removed, and a leader is killed", regroup(killLeader), disturbs},
-	{"groups are added and removed, and all nodes are killed", regroup(killAll), disturbs},
-	{"a node is removed while links fail, and a new one joins", leaveWhileLinksFail, disturbs},
-	{"a node is removed while another is killed, and a new one joins", leaveWhileAnotherIsKilled, disturbs},
-	{"a node is killed for good, and replaced", killForGood, disturbs},
-}
+var allFaults = slices.Concat(commonFaults(), []fault{
+	{"leader is paused for 0.5 s", pauseLeader(500 * time.Millisecond), faults.Disturbs},
+	{"leader is paused for 2 s", pauseLeader(2 * time.Second), faults.Deposes},
+	{"leader is paused for longer than every TTL", pauseLeader(pastTTL), faults.Deposes},
+	{"follower is paused for longer than every TTL", pauseFollower, faults.Spares},
+	{"all links slow, packets overtake each other", shape(slow), faults.Disturbs},
+	{"all links lose and duplicate packets", shape(lossy), faults.Disturbs},
+	{"answers to clients are lost", loseAnswers, faults.Disturbs},
+	{"full disk of one node", fillDisk, faults.Disturbs},
+	{"rolling restart", rollingRestart, faults.Disturbs},
+	{"groups are added and removed while links fail, or a node is drained", regroup(oneOf(drain, linksFail)), faults.Disturbs},
+	{"groups are added and removed, and a leader is killed", regroup(inject(faults.LeaderKilled)), faults.Disturbs},
+	{"groups are added and removed, and all nodes are killed", regroup(inject(faults.AllKilled)), faults.Disturbs},
+	{"a node is removed while links fail, and a new one joins", leaveWhileLinksFail, faults.Disturbs},
+	{"a node is removed while another is killed, and a new one joins", leaveWhileAnotherIsKilled, faults.Disturbs},
+	{"a node is killed for good, and replaced", killForGood, faults.Disturbs},
+})
 
 // forgets reports whether events from before the fault may be lost, because namespaces
 // have moved or replicas are new.
@@ -120,7 +104,7 @@ func (n *nemesis) over(round int) bool {
 // deal returns the faults that match -chaos.faults, in random order.
 func (n *nemesis) deal(t *testing.T) (dealt []fault) {
 	t.Helper()
-	for _, f := range faults {
+	for _, f := range allFaults {
 		if match, err := filepath.Match(*chaosFaults, f.name); *chaosFaults == "" || (err == nil && match) {
 			dealt = append(dealt, f)
 		}
@@ -176,23 +160,47 @@ func kill(nodes ...*proc.Node) error {
 	return nil
 }
 
-func killLeader(n *nemesis) error {
-	leader, err := n.leader()
-	if err != nil {
-		return err
+// commonFaults returns the faults of package faults.
+func commonFaults() (common []fault) {
+	for _, f := range faults.Catalogue {
+		common = append(common, fault{f.Name, inject(f), f.Effect})
 	}
-	return kill(leader)
+	return common
 }
 
-func killFollower(n *nemesis) error {
-	follower, err := n.follower()
-	if err != nil {
-		return err
+// inject returns the function that causes a fault of package faults.
+func inject(f faults.Fault) func(*nemesis) error {
+	return func(n *nemesis) error {
+		leader, err := n.leader()
+		if err != nil && f != faults.AllKilled {
+			return err
+		}
+		others, c := n.cluster.OtherNodes(leader), faultyCluster{nemesis: n}
+		faults.Inject(&c, f, leader, others[n.IntN(len(others))])
+		return c.err
 	}
-	return kill(follower)
 }
 
-func killAll(n *nemesis) error { return kill(n.cluster.Nodes...) }
+// faultyCluster implements faults.Cluster for one fault. Its methods wait for the duration of the fault.
+type faultyCluster struct {
+	*nemesis
+	err error // the fault did not happen
+}
+
+func (c *faultyCluster) CrashNodes(isChosen func(*proc.Node) bool) {
+	c.err = kill(slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *proc.Node) bool { return !isChosen(n) })...)
+}
+
+func (c *faultyCluster) CutLinks(isChosen func(from, to *proc.Node) bool) {
+	for _, from := range c.cluster.Nodes {
+		for _, to := range c.cluster.Nodes {
+			if isChosen(from, to) {
+				c.network.SetLink(from.Name, to.Name, proc.CutLink)
+			}
+		}
+	}
+	c.err = c.counted(dropped)
+}
 
 func pauseLeader(d time.Duration) func(*nemesis) error {
 	return func(n *nemesis) error {
@@ -230,43 +238,6 @@ func (n *nemesis) counted(met func(proc.LinkCounts) int) error {
 }
 
 func dropped(c proc.LinkCounts) int { return c.Dropped }
-
-// isolate sets the conditions of all links between a node and the other nodes.
-func (n *nemesis) isolate(node *proc.Node, out, in proc.LinkConditions) error {
-	for _, other := range n.cluster.OtherNodes(node) {
-		n.network.SetLink(node.Name, other.Name, out)
-		n.network.SetLink(other.Name, node.Name, in)
-	}
-	return n.counted(dropped)
-}
-
-func cutLeader(out, in proc.LinkConditions) func(*nemesis) error {
-	return func(n *nemesis) error {
-		leader, err := n.leader()
-		if err != nil {
-			return err
-		}
-		return n.isolate(leader, out, in)
-	}
-}
-
-func cutFollower(n *nemesis) error {
-	follower, err := n.follower()
-	if err != nil {
-		return err
-	}
-	return n.isolate(follower, proc.CutLink, proc.CutLink)
-}
-
-func bridge(n *nemesis) error {
-	leader, err := n.leader()
-	if err != nil {
-		return err
-	}
-	others := n.cluster.OtherNodes(leader)
-	n.network.SetBothDirections(leader.Name, others[n.IntN(len(others))].Name, proc.CutLink)
-	return n.counted(dropped)
-}
 
 // shape gives all links the same conditions, including those to the clients.
 func shape(link proc.LinkConditions) func(*nemesis) error {
@@ -393,15 +364,15 @@ func drain(n *nemesis) error {
 }
 
 // oneOf returns a fault that causes a random one of the given faults.
-func oneOf(faults ...func(*nemesis) error) func(*nemesis) error {
-	return func(n *nemesis) error { return faults[n.IntN(len(faults))](n) }
+func oneOf(strikes ...func(*nemesis) error) func(*nemesis) error {
+	return func(n *nemesis) error { return strikes[n.IntN(len(strikes))](n) }
 }
 
 // linksFail causes a random network fault for a while.
 func linksFail(n *nemesis) error {
 	defer n.network.HealLinks()
 	return oneOf(
-		cutLeader(proc.CutLink, proc.CutLink), cutLeader(proc.LinkConditions{}, proc.CutLink), cutLeader(proc.CutLink, proc.LinkConditions{}),
+		inject(faults.LeaderCutOff), inject(faults.LeaderDeaf), inject(faults.LeaderMute),
 		shape(slow), shape(lossy),
 	)(n)
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/faults"
 	"lockd/internal/history"
 	"lockd/internal/proc"
 	"lockd/internal/users"
@@ -194,9 +195,9 @@ func (r *round) strike(f fault, total *totals) {
 	took := r.awaitGrants(healed)
 	elected := r.electedSince(before)
 	switch {
-	case f.effect == deposes && elected <= 0:
+	case f.effect == faults.Deposes && elected <= 0:
 		r.fail("%s: no leader was elected", f.name)
-	case f.effect == spares && granted <= began:
+	case f.effect == faults.Spares && granted <= began:
 		r.fail("%s: no grant in %s, which it should not have disturbed", f.name, r.namespace)
 	}
 	r.Logf("%s: %d new terms, grants everywhere %s after it", f.name, elected, took.Round(time.Millisecond))

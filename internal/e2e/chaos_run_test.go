@@ -19,6 +19,7 @@ import (
 	"time"
 
 	lockclient "lockd/client"
+	"lockd/internal/faults"
 	"lockd/internal/proc"
 )
 
@@ -32,9 +33,9 @@ import (
 func TestChaosHoldersNeverOverlap(t *testing.T) {
 	seed, n := newSeed(t), newNemesis(t, 2)
 	n.Rand = rand.New(rand.NewPCG(seed, 0))
-	faults := append(n.deal(t), fault{"all nodes are paused for longer than every TTL", pauseAll, disturbs})
+	dealt := append(n.deal(t), fault{"all nodes are paused for longer than every TTL", pauseAll, faults.Disturbs})
 	// The nodes write so little here that they do not notice a full disk.
-	faults = slices.DeleteFunc(faults, func(f fault) bool { return f.name == "full disk of one node" })
+	dealt = slices.DeleteFunc(dealt, func(f fault) bool { return f.name == "full disk of one node" })
 	h := competition{binary: proc.BuildBinary(t), dir: t.TempDir()}
 	for _, node := range n.cluster.Nodes {
 		h.urls = append(h.urls, node.URL)
@@ -53,7 +54,7 @@ func TestChaosHoldersNeverOverlap(t *testing.T) {
 		workers.Go(func() { h.takeAway(working, random, lock) })
 	}
 	for round := 0; !n.over(round) && !t.Failed(); round++ {
-		for _, f := range faults {
+		for _, f := range dealt {
 			if n.over(round) {
 				break
 			}

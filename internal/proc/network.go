@@ -293,12 +293,6 @@ func (n *Network) SetLink(from, to string, l LinkConditions) {
 	n.links[linkDirection{from, to}] = l
 }
 
-// SetBothDirections sets the conditions between two hosts in both directions.
-func (n *Network) SetBothDirections(a, b string, l LinkConditions) {
-	n.SetLink(a, b, l)
-	n.SetLink(b, a, l)
-}
-
 // HealLinks makes all links deliver every packet at once.
 func (n *Network) HealLinks() {
 	n.mu.Lock()

@@ -9,6 +9,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/faults"
 	"lockd/lease"
 	"lockd/sharding/shardpb"
 )
@@ -23,18 +24,26 @@ func (s *Sim) injectFaults() {
 	s.scheduleFault(s.randomDuration(200*time.Millisecond, 4*time.Second), s.injectFaults)
 }
 
-// randomFaults are the usual faults. Each one ends by itself, or in endAllFaults.
-var randomFaults = []struct {
+// randomFault is a fault that ends by itself, or in endAllFaults.
+type randomFault struct {
 	name  string
 	begin func(*Sim)
-}{
-	{"crash of a node", func(s *Sim) { s.crashAndRestart(s.randomNode()) }},
-	{"crash of a leader", func(s *Sim) { s.crashAndRestart(s.randomLeader()) }},
-	{"crash of all", func(s *Sim) {
-		for _, n := range s.nodes {
-			s.crashAndRestart(n)
-		}
-	}},
+}
+
+// commonFaults returns the faults of package faults, each for the leader of a random group.
+func commonFaults() (common []randomFault) {
+	for _, f := range faults.Catalogue {
+		common = append(common, randomFault{f.Name, func(s *Sim) {
+			leader := s.randomLeader()
+			other := slices.Index(s.nodes, leader) + 1 + s.rng.IntN(max(1, len(s.nodes)-1))
+			faults.Inject(s, f, leader, s.nodes[other%len(s.nodes)])
+		}})
+	}
+	return common
+}
+
+// randomFaults are the usual faults.
+var randomFaults = slices.Concat(commonFaults(), []randomFault{
 	{"crash loop", func(s *Sim) { s.crashRepeatedly(s.randomNode(), 2+s.rng.IntN(4)) }},
 	{"pause of a node", func(s *Sim) { s.pauseForRandomTime(s.randomNode()) }},
 	{"pause of a leader", func(s *Sim) { s.pauseForRandomTime(s.randomLeader()) }},
@@ -50,20 +59,11 @@ var randomFaults = []struct {
 		for _, n := range s.nodes {
 			side[n] = s.randomChance(0.5)
 		}
-		s.cutLinks(func(a, b *simulatedNode) bool { return side[a] != side[b] })
-	}},
-	{"leader cut off", func(s *Sim) { s.cutOff(s.randomLeader()) }},
-	{"leader sends nothing", func(s *Sim) {
-		l := s.randomLeader()
-		s.cutLinks(func(a, _ *simulatedNode) bool { return a == l })
-	}},
-	{"leader receives nothing", func(s *Sim) {
-		l := s.randomLeader()
-		s.cutLinks(func(_, b *simulatedNode) bool { return b == l })
+		s.CutLinks(func(a, b *simulatedNode) bool { return side[a] != side[b] })
 	}},
 	{"partial partition", func(s *Sim) {
 		x, y := s.randomNode(), s.randomNode()
-		s.cutLinks(func(a, b *simulatedNode) bool { return a == x && b == y || a == y && b == x })
+		s.CutLinks(func(a, b *simulatedNode) bool { return a == x && b == y || a == y && b == x })
 	}},
 	{"paused leader resumes behind a partition", func(s *Sim) {
 		// The old leader resumes without a connection, while the others have elected a
@@ -163,7 +163,7 @@ var randomFaults = []struct {
 			}
 		})
 	}},
-}
+})
 
 func (s *Sim) randomNode() *simulatedNode { return s.nodes[s.rng.IntN(len(s.nodes))] }
 
@@ -192,6 +192,15 @@ func (s *Sim) scheduleFault(d time.Duration, do func()) {
 // endFaultLater ends a fault after a random time.
 func (s *Sim) endFaultLater(most time.Duration, end func()) {
 	s.scheduleFault(s.randomDuration(100*time.Millisecond, most), end)
+}
+
+// CrashNodes implements faults.Cluster.
+func (s *Sim) CrashNodes(isChosen func(*simulatedNode) bool) {
+	for _, n := range s.nodes {
+		if isChosen(n) {
+			s.crashAndRestart(n)
+		}
+	}
 }
 
 // crashAndRestart kills a process. A new one starts later.
@@ -234,12 +243,10 @@ func (s *Sim) pauseForDuration(n *simulatedNode, d time.Duration) {
 }
 
 // cutOff cuts all links of a node for a while.
-func (s *Sim) cutOff(n *simulatedNode) {
-	s.cutLinks(func(a, b *simulatedNode) bool { return a == n || b == n })
-}
+func (s *Sim) cutOff(n *simulatedNode) { faults.Inject(s, faults.LeaderCutOff, n, nil) }
 
-// cutLinks cuts the selected links for a while.
-func (s *Sim) cutLinks(isCut func(from, to *simulatedNode) bool) {
+// CutLinks implements faults.Cluster. It cuts the selected links for a while.
+func (s *Sim) CutLinks(isCut func(from, to *simulatedNode) bool) {
 	var cut []*networkLink
 	for _, a := range s.nodes {
 		for _, b := range s.nodes {

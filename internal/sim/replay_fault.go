@@ -57,6 +57,6 @@ func (s *Sim) followReplayFault(at protocolStep) {
 		}
 		s.eventCounts["members changed during a replay"]++
 		knowsOldMembers := func(n *simulatedNode) bool { return n != l && slices.Contains(g.status.Voters, n.id) }
-		s.cutLinks(func(a, b *simulatedNode) bool { return knowsOldMembers(a) != knowsOldMembers(b) })
+		s.CutLinks(func(a, b *simulatedNode) bool { return knowsOldMembers(a) != knowsOldMembers(b) })
 	}
 }

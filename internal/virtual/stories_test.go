@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/faults"
 	"lockd/internal/history"
 )
 
@@ -40,7 +41,10 @@ const expirySlack = time.Second
 // A leader that can no longer serve must be replaced soon, and its grants must stay valid
 // (S4, R21).
 func TestLeaderIsReplaced(t *testing.T) {
-	for _, tt := range leaderFaults {
+	for _, tt := range clusterFaults {
+		if tt.within == 0 {
+			continue
+		}
 		t.Run(tt.name, func(t *testing.T) {
 			var longest time.Duration
 			on(t, 5, func(t *testing.T, c *virtualCluster) {
@@ -78,7 +82,7 @@ func TestCutOffLeaderConfirmsNothing(t *testing.T) {
 		held := expect(t, client.acquireLock(t.Context(), c.nodes[0], nightly, "", requestBody{"ttl": "1m"}), 200)
 		leader, term := c.awaitLeader(nightly.Namespace)
 		expect(t, client.readLock(t.Context(), leader, nightly, ""), 200)
-		cutOff(true, true)(c, leader)
+		faults.Inject(c, faults.LeaderCutOff, leader, nil)
 		var requests sync.WaitGroup
 		asked := 0
 		for began := time.Now(); time.Since(began) < 3*time.Second; time.Sleep(10 * time.Millisecond) {

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"lockd/internal/faults"
 	"lockd/internal/history"
 	"lockd/internal/users"
 )
@@ -44,25 +45,46 @@ type clusterFault struct {
 	begin  func(c *virtualCluster, leader *virtualNode)
 }
 
-// cutOff cuts the routes between a node and the others, to the node or from it.
-func cutOff(in, out bool) func(*virtualCluster, *virtualNode) {
-	return func(c *virtualCluster, n *virtualNode) {
-		for _, o := range c.otherNodes(n) {
-			c.network.setCondition(o.name, n.name, routeCondition{isCut: in})
-			c.network.setCondition(n.name, o.name, routeCondition{isCut: out})
+// CrashNodes implements faults.Cluster.
+func (c *virtualCluster) CrashNodes(isChosen func(*virtualNode) bool) {
+	for _, n := range c.nodes {
+		if isChosen(n) {
+			n.crashProcess(false)
 		}
 	}
 }
 
-// leaderFaults are the faults after which another node must lead.
-var leaderFaults = []clusterFault{
-	{"killed", 2 * time.Second, func(_ *virtualCluster, leader *virtualNode) { leader.crashProcess(false) }},
+// CutLinks implements faults.Cluster.
+func (c *virtualCluster) CutLinks(isChosen func(from, to *virtualNode) bool) {
+	for _, from := range c.nodes {
+		for _, to := range c.otherNodes(from) {
+			c.network.setCondition(from.name, to.name, routeCondition{isCut: isChosen(from, to)})
+		}
+	}
+}
+
+// commonFaults returns the faults of package faults.
+func commonFaults() (common []clusterFault) {
+	for _, f := range faults.Catalogue {
+		var within time.Duration
+		switch {
+		case f == faults.LeaderDeaf:
+			// The followers still get heartbeats, so none campaigns before the leader steps down,
+			// within two election timeouts.
+			within = 2500 * time.Millisecond
+		case f.Effect == faults.Deposes && f != faults.AllKilled:
+			within = 2 * time.Second
+		}
+		common = append(common, clusterFault{f.Name, within, func(c *virtualCluster, leader *virtualNode) {
+			faults.Inject(c, f, leader, c.otherNodes(leader)[0])
+		}})
+	}
+	return common
+}
+
+// clusterFaults are all faults of virtual nodes.
+var clusterFaults = slices.Concat(commonFaults(), []clusterFault{
 	{"without power", 2 * time.Second, func(_ *virtualCluster, leader *virtualNode) { leader.crashProcess(true) }},
-	{"cut off", 2 * time.Second, cutOff(true, true)},
-	// The followers still get heartbeats, so none campaigns before the leader steps down,
-	// within two election timeouts.
-	{"deaf", 2500 * time.Millisecond, cutOff(true, false)},
-	{"mute", 2 * time.Second, cutOff(false, true)},
 	{"disk hangs", 2 * time.Second, func(_ *virtualCluster, leader *virtualNode) { leader.disk.hangSyncs() }},
 	{"disk fails", 2 * time.Second, func(c *virtualCluster, leader *virtualNode) {
 		leader.disk.failNextSync()
@@ -80,18 +102,12 @@ var leaderFaults = []clusterFault{
 		}
 		leader.crashProcess(true)
 	}},
-}
-
-// otherFaults are the faults with which the leader may stay.
-var otherFaults = []clusterFault{
-	{"all killed", 0, func(c *virtualCluster, _ *virtualNode) { c.crashAll(false) }},
-	{"power loss of all", 0, func(c *virtualCluster, _ *virtualNode) { c.crashAll(true) }},
-	{"slow disk", 0, func(_ *virtualCluster, leader *virtualNode) { leader.disk.delaySyncs(100 * time.Millisecond) }},
-	{"one link cut", 0, func(c *virtualCluster, leader *virtualNode) {
-		other := c.otherNodes(leader)[0]
-		c.network.setCondition(leader.name, other.name, routeCondition{isCut: true})
-		c.network.setCondition(other.name, leader.name, routeCondition{isCut: true})
+	{"power loss of all", 0, func(c *virtualCluster, _ *virtualNode) {
+		for _, n := range c.nodes {
+			n.crashProcess(true)
+		}
 	}},
+	{"slow disk", 0, func(_ *virtualCluster, leader *virtualNode) { leader.disk.delaySyncs(100 * time.Millisecond) }},
 	{"slow links", 0, func(c *virtualCluster, leader *virtualNode) {
 		for _, o := range c.otherNodes(leader) {
 			c.network.setCondition(leader.name, o.name, routeCondition{extraDelay: 50 * time.Millisecond})
@@ -104,13 +120,7 @@ var otherFaults = []clusterFault{
 			}
 		}
 	}},
-}
-
-func (c *virtualCluster) crashAll(powerLoss bool) {
-	for _, n := range c.nodes {
-		n.crashProcess(powerLoss)
-	}
-}
+})
 
 // repair ends all faults, and returns when all nodes are ready.
 func (c *virtualCluster) repair() {
@@ -174,13 +184,12 @@ func TestUnderFaults(t *testing.T) {
 					}
 				})
 			}
-			faults := append(append([]clusterFault{}, leaderFaults...), otherFaults...)
 			last := newUser("last", userCount, nil)
-			for _, i := range last.Perm(len(faults)) {
+			for _, i := range last.Perm(len(clusterFaults)) {
 				time.Sleep(last.Between(0, 2*time.Second))
 				leader, _ := c.awaitLeader(namespaces[last.IntN(len(namespaces))])
-				t.Logf("%s: %s", leader.name, faults[i].name)
-				faults[i].begin(c, leader)
+				t.Logf("%s: %s", leader.name, clusterFaults[i].name)
+				clusterFaults[i].begin(c, leader)
 				time.Sleep(last.Between(200*time.Millisecond, 4*time.Second))
 				c.repair()
 			}
