@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -30,7 +31,6 @@ type Network struct {
 	t      T
 	subnet [3]byte
 	hosts  map[string]*networkHost
-	closed atomic.Bool
 	wg     sync.WaitGroup // routers, and delayed packets
 
 	mu         sync.Mutex
@@ -74,13 +74,13 @@ func NewNetwork(t T, nodes int) *Network {
 	removeStale(t)
 	number := networkCount.Add(1)
 	n.subnet = freeSubnet(t, number)
-	t.Cleanup(n.close)
+	t.Cleanup(n.wg.Wait) // after the devices are closed
 	n.addHost(&networkHost{name: TesterHost}, 250, fmt.Sprintf("lk%d-%d", os.Getpid(), number))
 	for i := range nodes {
 		name := fmt.Sprint("n", i+1)
 		h := &networkHost{name: name, networkNamespace: fmt.Sprintf("lockd-%d-%d-%s", os.Getpid(), number, name)}
 		runIPCommand(t, "netns", "add", h.networkNamespace)
-		n.hosts[name] = h
+		t.Cleanup(func() { runIPCommand(t, "netns", "del", h.networkNamespace) })
 		n.addHost(h, byte(i+1), fmt.Sprintf("lk%d-%d%s", os.Getpid(), number, name))
 		runIPCommand(t, "-n", h.networkNamespace, "link", "set", "lo", "up")
 	}
@@ -99,6 +99,7 @@ func (n *Network) addHost(h *networkHost, number byte, device string) {
 		n.t.Fatalf("TUN device %s: %v", device, err)
 	}
 	h.tunDevice = file
+	n.t.Cleanup(func() { file.Close() })
 	n.hosts[h.name] = h
 	in := []string{}
 	if h.networkNamespace != "" {
@@ -133,10 +134,7 @@ func openTUN(name string) (*os.File, error) {
 // namespace contains the id of its process.
 func removeStale(t T) {
 	t.Helper()
-	names, err := filepath.Glob("/run/netns/lockd-*")
-	if err != nil {
-		t.Fatal(err)
-	}
+	names, _ := filepath.Glob("/run/netns/lockd-*") // fails only for a malformed pattern
 	for _, path := range names {
 		name := filepath.Base(path)
 		var pid, number int
@@ -164,10 +162,7 @@ func freeSubnet(t T, number int64) [3]byte {
 	for i := range int64(1 << 15) {
 		at := (int64(os.Getpid()) + 251*number + i) % (1 << 15)
 		subnet := [3]byte{10, byte(128 + at>>8), byte(at)}
-		_, block, err := net.ParseCIDR(fmt.Sprintf("%d.%d.%d.0/24", subnet[0], subnet[1], subnet[2]))
-		if err != nil {
-			t.Fatal(err)
-		}
+		block := net.IPNet{IP: net.IPv4(subnet[0], subnet[1], subnet[2], 0), Mask: net.CIDRMask(24, 32)}
 		if !slices.ContainsFunc(used, func(a net.Addr) bool {
 			other, ok := a.(*net.IPNet)
 			return ok && (other.Contains(block.IP) || block.Contains(other.IP))
@@ -186,32 +181,13 @@ func runIPCommand(t T, args ...string) {
 	}
 }
 
-func (n *Network) close() {
-	n.closed.Store(true)
-	for _, h := range n.hosts {
-		if h.tunDevice != nil {
-			if err := h.tunDevice.Close(); err != nil {
-				n.t.Errorf("close TUN device of %s: %v", h.name, err)
-			}
-		}
-	}
-	n.wg.Wait()
-	for _, h := range n.hosts {
-		if h.networkNamespace != "" {
-			if out, err := exec.Command("ip", "netns", "del", h.networkNamespace).CombinedOutput(); err != nil {
-				n.t.Errorf("ip netns del %s: %v: %s", h.networkNamespace, err, out)
-			}
-		}
-	}
-}
-
 // routePackets forwards the packets of a host until the network is closed.
 func (n *Network) routePackets(from *networkHost) {
 	buf := make([]byte, 64<<10)
 	for {
 		size, err := from.tunDevice.Read(buf)
 		if err != nil {
-			if !n.closed.Load() {
+			if !errors.Is(err, os.ErrClosed) {
 				n.t.Errorf("read TUN device of %s: %v", from.name, err)
 			}
 			return
@@ -237,16 +213,13 @@ func (n *Network) destination(packet []byte) *networkHost {
 	return nil
 }
 
-// passPacket drops, delays or duplicates a packet according to its link, and delivers it.
+// passPacket drops, delays or duplicates a packet according to its link, and delivers it. A packet
+// that the device refuses is lost, as on any network.
 func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	way := linkDirection{from.name, to.name}
 	n.mu.Lock()
-	link := n.links[way]
-	counts := n.linkCounts[way]
-	if counts == nil {
-		counts = &LinkCounts{}
-		n.linkCounts[way] = counts
-	}
+	link, counts := n.links[way], cmp.Or(n.linkCounts[way], &LinkCounts{})
+	n.linkCounts[way] = counts
 	copies := 1
 	switch {
 	case rand.Float64() < link.DropRate:
@@ -263,27 +236,17 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	}
 	n.mu.Unlock()
 	for range copies {
-		delay := link.Delay
-		if link.Jitter > 0 {
-			delay += rand.N(link.Jitter)
-		}
+		delay := link.Delay + rand.N(link.Jitter+1)
 		if delay == 0 {
-			n.deliverPacket(to, packet)
+			_, _ = to.tunDevice.Write(packet)
 			continue
 		}
 		late := append([]byte(nil), packet...)
-		n.wg.Add(1)
-		time.AfterFunc(delay, func() {
-			defer n.wg.Done()
-			n.deliverPacket(to, late)
+		n.wg.Go(func() {
+			time.Sleep(delay)
+			_, _ = to.tunDevice.Write(late)
 		})
 	}
-}
-
-// deliverPacket passes a packet to a host. A packet that the device refuses is lost, as
-// on any network.
-func (n *Network) deliverPacket(to *networkHost, packet []byte) {
-	_, _ = to.tunDevice.Write(packet)
 }
 
 // SetLink sets the conditions from one host to another.

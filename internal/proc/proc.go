@@ -5,7 +5,7 @@
 package proc
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // T is the part of testing.TB that this package uses. Commands can implement it too.
@@ -34,52 +36,38 @@ type T interface {
 	Fatalf(format string, args ...any)
 }
 
-var build struct {
-	sync.Once
-	path string
-	err  error
-}
+// buildDir has the binary of this process, from the first call of BuildBinary on.
+var buildDir = filepath.Join(os.TempDir(), fmt.Sprint("lockd-test", rand.Uint64()))
+
+var buildOnce = sync.OnceValues(func() (output []byte, err error) {
+	if err := os.Mkdir(buildDir, 0o700); err != nil {
+		return nil, err
+	}
+	// The system writes the new binaries to the disk much later, and would delay the fsyncs of
+	// the nodes then.
+	defer syscall.Sync()
+	// The go command keeps the binaries that it runs, but links those of go build each time.
+	return exec.Command("go", "run", "-exec", "cp", "lockd/cmd/lockd", filepath.Join(buildDir, "lockd")).CombinedOutput()
+})
 
 // BuildBinary builds lockd once per test process and returns its path. TestMain removes
 // it with RemoveBinary.
 func BuildBinary(t T) string {
 	t.Helper()
-	build.Do(func() {
-		dir, err := os.MkdirTemp("", "lockd-test")
-		if err != nil {
-			build.err = err
-			return
-		}
-		build.path = filepath.Join(dir, "lockd")
-		// The go command keeps the binaries that it runs, but links those of go build each time.
-		cmd := exec.Command("go", "run", "-exec", "cp", "lockd/cmd/lockd", build.path)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			build.err = fmt.Errorf("%w: %s", err, out)
-		}
-		// The system writes the new binaries to the disk much later, and would delay the fsyncs of
-		// the nodes then.
-		syscall.Sync()
-	})
-	if build.err != nil {
-		t.Fatalf("go build: %v", build.err)
+	if output, err := buildOnce(); err != nil {
+		t.Fatalf("go build: %v: %s", err, output)
 	}
-	return build.path
+	return filepath.Join(buildDir, "lockd")
 }
 
 // RemoveBinary removes the binary of BuildBinary, if there is one. TestMain calls it.
-func RemoveBinary() error {
-	if build.path == "" {
-		return nil
-	}
-	return os.RemoveAll(filepath.Dir(build.path))
-}
+func RemoveBinary() error { return os.RemoveAll(buildDir) }
 
 // Cluster is a set of nodes that know each other.
 type Cluster struct {
 	Nodes   []*Node
 	t       T
-	argsFor func(name string) []string
-	output  io.Writer
+	options Options
 }
 
 // Node is a member of a Cluster. At most one process runs for it at a time.
@@ -95,10 +83,9 @@ type Node struct {
 	maxOpenFiles     int    // 0: as in the test process
 	mu               sync.Mutex
 	command          *exec.Cmd
-	outputTail       *tailBuffer
+	outputTail       tailBuffer
 	output           io.Writer     // gets all output too; nil: none
 	exited           chan struct{} // closed when the current process has ended
-	exitError        error         // of exec.Cmd.Wait
 }
 
 // Options are the settings of a cluster.
@@ -137,36 +124,11 @@ func StartCluster(t T, o Options) *Cluster {
 // the end of the test.
 func NewCluster(t T, o Options) *Cluster {
 	t.Helper()
-	if o.NodeCount == 0 {
-		o.NodeCount = 3
-	}
-	if o.ArgsFor == nil {
-		o.ArgsFor = func(string) []string { return nil }
-	}
-	c := &Cluster{t: t, argsFor: o.ArgsFor, output: o.Output}
+	c := &Cluster{t: t, options: o}
 	var members []string
-	for i := range o.NodeCount {
-		name := fmt.Sprint("n", i+1)
-		dir := filepath.Join(t.TempDir(), name)
-		if o.DataDir != nil {
-			dir = o.DataDir(i)
-		}
-		var listen, peer, netns string
-		if o.Network == nil {
-			listen, peer = FreeAddress(t), FreeAddress(t)
-		} else {
-			h := o.Network.hosts[name]
-			listen, peer, netns = h.address.String()+":8080", h.address.String()+":7080", h.networkNamespace
-		}
-		members = append(members, name+"="+peer)
-		args := []string{"serve", "--name", name, "--data-dir", dir, "--listen", listen, "--peer-listen", peer, "--log-format", "json"}
-		if o.Network != nil {
-			args = append(args, "--insecure") // its addresses are not on loopback
-		}
-		c.Nodes = append(c.Nodes, &Node{
-			Name: name, URL: "http://" + listen, DataDir: dir, t: t, binaryPath: BuildBinary(t), peerAddr: peer, networkNamespace: netns, output: o.Output, maxOpenFiles: o.MaxOpenFiles,
-			Args: append(args, slices.Concat(o.NodeArgs, o.ArgsFor(name))...),
-		})
+	for range cmp.Or(o.NodeCount, 3) {
+		n := c.newNode(o)
+		c.Nodes, members = append(c.Nodes, n), append(members, n.Name+"="+n.peerAddr)
 	}
 	for _, n := range c.Nodes {
 		n.Args = append(n.Args, "--cluster", strings.Join(members, ","))
@@ -185,16 +147,32 @@ func NewCluster(t T, o Options) *Cluster {
 	return c
 }
 
+// newNode prepares the node with the next number.
+func (c *Cluster) newNode(o Options) *Node {
+	n := &Node{Name: fmt.Sprint("n", len(c.Nodes)+1), t: c.t, binaryPath: BuildBinary(c.t), output: o.Output, maxOpenFiles: o.MaxOpenFiles}
+	n.DataDir = filepath.Join(c.t.TempDir(), n.Name)
+	if o.DataDir != nil {
+		n.DataDir = o.DataDir(len(c.Nodes))
+	}
+	listen, peer, more := FreeAddress(c.t), FreeAddress(c.t), slices.Clone(o.NodeArgs)
+	if o.Network != nil {
+		h := o.Network.hosts[n.Name]
+		listen, peer, n.networkNamespace = h.address.String()+":8080", h.address.String()+":7080", h.networkNamespace
+		more = append(more, "--insecure") // its addresses are not on loopback
+	}
+	if o.ArgsFor != nil {
+		more = append(more, o.ArgsFor(n.Name)...)
+	}
+	n.URL, n.peerAddr = "http://"+listen, peer
+	n.Args = append([]string{"serve", "--name", n.Name, "--data-dir", n.DataDir, "--listen", listen, "--peer-listen", peer, "--log-format", "json"}, more...)
+	return n
+}
+
 // JoinNewNode starts a new node that joins the cluster, and waits until it is ready. Its
 // name is "n" and the next number.
 func (c *Cluster) JoinNewNode() *Node {
 	c.t.Helper()
-	name := fmt.Sprint("n", len(c.Nodes)+1)
-	dir, listen, peer := filepath.Join(c.t.TempDir(), name), FreeAddress(c.t), FreeAddress(c.t)
-	n := &Node{
-		Name: name, URL: "http://" + listen, DataDir: dir, t: c.t, binaryPath: BuildBinary(c.t), peerAddr: peer, output: c.output,
-		Args: append([]string{"serve", "--name", name, "--data-dir", dir, "--listen", listen, "--peer-listen", peer, "--log-format", "json"}, c.argsFor(name)...),
-	}
+	n := c.newNode(Options{ArgsFor: c.options.ArgsFor, Output: c.options.Output})
 	c.joinAndAwaitReady(n)
 	c.Nodes = append(c.Nodes, n) // its process is killed at the end of the test
 	return n
@@ -311,9 +289,6 @@ func (n *Node) Start() {
 	n.t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.outputTail == nil {
-		n.outputTail = &tailBuffer{}
-	}
 	cmd := exec.Command(n.binaryPath, n.Args...)
 	if n.networkNamespace != "" {
 		// ip replaces itself with lockd, so the process keeps its id.
@@ -323,7 +298,7 @@ func (n *Node) Start() {
 		limited := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, n.maxOpenFiles)
 		cmd = exec.Command("sh", append([]string{"-c", limited}, cmd.Args...)...)
 	}
-	var output io.Writer = n.outputTail
+	var output io.Writer = &n.outputTail
 	if n.output != nil {
 		output = io.MultiWriter(output, n.output)
 	}
@@ -334,10 +309,7 @@ func (n *Node) Start() {
 	exited := make(chan struct{})
 	n.command, n.exited = cmd, exited
 	go func() {
-		err := cmd.Wait()
-		n.mu.Lock()
-		n.exitError = err
-		n.mu.Unlock()
+		_ = cmd.Wait() // cmd.ProcessState has the result
 		close(exited)
 	}()
 }
@@ -377,18 +349,11 @@ func (n *Node) Pause() {
 	n.t.Helper()
 	n.Signal(syscall.SIGSTOP)
 	Eventually(n.t, 5*time.Second, n.Name+" is stopped", func() bool {
-		stats, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", n.ProcessID()))
-		if err != nil || len(stats) == 0 {
-			return false
-		}
-		for _, path := range stats {
-			raw, err := os.ReadFile(path)
-			_, state, found := bytes.Cut(raw, []byte(") "))
-			if err != nil || !found || state[0] != 'T' {
-				return false
-			}
-		}
-		return true
+		threads, err := procfs.AllThreads(n.ProcessID())
+		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
+			stat, err := thread.Stat()
+			return err != nil || stat.State != "T"
+		})
 	})
 }
 
@@ -417,10 +382,8 @@ func (n *Node) AwaitReady(limit time.Duration) {
 		if a.StatusCode == 200 {
 			return
 		}
-		select {
-		case <-n.exited:
+		if n.HasExited() {
 			n.t.Fatalf("%s exited (%v) before it was ready: %s", n.Name, n.command.ProcessState, n.OutputTail())
-		default:
 		}
 		if time.Now().After(deadline) {
 			n.t.Fatalf("%s is not ready after %s: %+v\nit describes the cluster as %v\nwith the changes %v", n.Name, limit, a.Body, GetJSON(n.URL, "/v1/cluster").Body, GetJSON(n.URL, "/v1/cluster/changes").Body)
@@ -431,12 +394,9 @@ func (n *Node) AwaitReady(limit time.Duration) {
 
 // OutputTail returns the end of the output of all processes of the node.
 func (n *Node) OutputTail() string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.outputTail == nil {
-		return ""
-	}
-	return n.outputTail.String()
+	n.outputTail.mu.Lock()
+	defer n.outputTail.mu.Unlock()
+	return string(n.outputTail.buf)
 }
 
 // tailBuffer keeps the last bytes that were written to it.
@@ -455,12 +415,6 @@ func (l *tailBuffer) Write(p []byte) (int, error) {
 		l.buf = append(l.buf[:0], l.buf[len(l.buf)-tailBytes:]...)
 	}
 	return len(p), nil
-}
-
-func (l *tailBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return string(l.buf)
 }
 
 // OutputLines returns the lines of OutputTail that contain a text.
