@@ -2,11 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"lockd/internal/proc"
 )
@@ -40,13 +41,9 @@ func startClusterSizes(h *harness, o options) (all []measuredServer) {
 	for _, size := range clusterSizes {
 		s := startCluster(h, o.nodes, "--groups", fmt.Sprint(size.groups))
 		s.name = size.name
-		url := "http://" + s.addrs[0]
-		err := holdLocks(url, size.heldLocks)
-		if err == nil && size.waitersEachGroup > 0 {
-			err = queueWaiters(h, s.addrs, size)
-		}
-		if err != nil {
-			h.Fatalf("%s: %v", size.name, err)
+		h.check(holdLocks("http://"+s.addrs[0], size.heldLocks))
+		if size.waitersEachGroup > 0 {
+			queueWaiters(h, s.addrs, size)
 		}
 		all = append(all, s)
 	}
@@ -56,15 +53,13 @@ func startClusterSizes(h *harness, o options) (all []measuredServer) {
 // holdLocks acquires locks that nobody releases. The leases are in different namespaces, and
 // so in all groups.
 func holdLocks(url string, count int) error {
-	var wg sync.WaitGroup
-	failures := make([]error, (count+locksPerLease-1)/locksPerLease)
-	for i := range failures {
-		wg.Go(func() {
-			failures[i] = holdNamespace(url, fmt.Sprint("held-", i), min(locksPerLease, count-i*locksPerLease))
+	var leases errgroup.Group
+	for i := 0; i*locksPerLease < count; i++ {
+		leases.Go(func() error {
+			return holdNamespace(url, fmt.Sprint("held-", i), min(locksPerLease, count-i*locksPerLease))
 		})
 	}
-	wg.Wait()
-	return errors.Join(failures...)
+	return leases.Wait()
 }
 
 // holdNamespace acquires locks of one namespace with one lease.
@@ -91,7 +86,7 @@ func lockNames(namespace string, first, count int) (names []map[string]string) {
 
 // queueWaiters fills the queues of one namespace in each group, until the end of the harness.
 // Each request waits in many queues.
-func queueWaiters(h *harness, addrs []string, size clusterSize) error {
+func queueWaiters(h *harness, addrs []string, size clusterSize) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var waiting sync.WaitGroup
 	h.Cleanup(func() { cancel(); waiting.Wait() })
@@ -103,9 +98,7 @@ func queueWaiters(h *harness, addrs []string, size clusterSize) error {
 			continue
 		}
 		done[group] = true
-		if err := holdNamespace(url, namespace, locksPerRequest); err != nil {
-			return err
-		}
+		h.check(holdNamespace(url, namespace, locksPerRequest))
 		requests := size.waitersEachGroup / locksPerRequest
 		for r := range requests {
 			waiting.Go(func() {
@@ -119,5 +112,4 @@ func queueWaiters(h *harness, addrs []string, size clusterSize) error {
 			return proc.GetJSON(url, "/v1/namespaces/"+namespace+"/locks/n0").NumberField("queue_length") >= int64(requests)
 		})
 	}
-	return nil
 }

@@ -2,9 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,72 +37,57 @@ func startEtcd(h *harness, binary string, nodes int) measuredServer {
 			"--listen-client-urls", "http://"+s.addrs[i], "--advertise-client-urls", "http://"+s.addrs[i],
 			"--listen-peer-urls", "http://"+peers[i], "--initial-advertise-peer-urls", "http://"+peers[i],
 			"--initial-cluster", strings.Join(members, ","), "--quota-backend-bytes", strconv.Itoa(8<<30))
-		if err := cmd.Start(); err != nil {
-			h.Fatal(err)
-		}
+		h.check(cmd.Start())
 		h.Cleanup(func() {
 			cmd.Process.Kill()
 			cmd.Wait()
 		})
 		s.processIDs = append(s.processIDs, cmd.Process.Pid)
 	}
-	proc.Eventually(h, 20*time.Second, "etcd has a leader", func() bool {
-		_, err := etcdLeader(context.Background(), s.addrs)
-		return err == nil
-	})
+	awaitEtcdLeader(h, s.addrs)
 	return s
 }
 
-func dialEtcd(addr string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+func dialEtcd(h *harness, addr string) *grpc.ClientConn {
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	h.check(err)
+	return conn
 }
 
-// etcdLeader returns the address of the leader, which answers fastest.
-func etcdLeader(ctx context.Context, addrs []string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	for _, addr := range addrs {
-		conn, err := dialEtcd(addr)
-		if err != nil {
-			return "", err
-		}
+// awaitEtcdLeader returns the address of the leader, which answers fastest.
+func awaitEtcdLeader(h *harness, addrs []string) (leader string) {
+	isLeader := func(addr string) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		conn := dialEtcd(h, addr)
 		defer conn.Close()
 		status, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
-		if err != nil {
-			return "", err
-		}
-		if status.Leader == status.Header.MemberId {
-			return addr, nil
-		}
+		leader = addr
+		return err == nil && status.Leader == status.Header.MemberId
 	}
-	return "", errors.New("etcd has no leader")
+	proc.Eventually(h, 20*time.Second, "etcd has a leader", func() bool { return slices.ContainsFunc(addrs, isLeader) })
+	return leader
 }
 
 // measureEtcd measures pairs of two requests: a transaction that creates a key under a living
 // lease if there is none, and the deletion of the key.
-func measureEtcd(ctx context.Context, o options, m measurement, s measuredServer) ([]*load.Report, error) {
-	leader, err := etcdLeader(ctx, s.addrs)
-	if err != nil {
-		return nil, err
-	}
+func measureEtcd(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []*load.Report {
+	leader := awaitEtcdLeader(h, s.addrs)
 	var conn *grpc.ClientConn
 	var clients []func(context.Context) error
 	for i := range m.clients {
 		if i%clientsPerConnection == 0 {
-			if conn, err = dialEtcd(leader); err != nil {
-				return nil, err
-			}
+			conn = dialEtcd(h, leader)
 			defer conn.Close()
 		}
 		ttl := o.warmup + o.duration + time.Minute
 		lease, err := etcdserverpb.NewLeaseClient(conn).LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{TTL: int64(ttl.Seconds())})
-		if err != nil {
-			return nil, err
-		}
+		h.check(err)
 		clients = append(clients, etcdPairs(etcdserverpb.NewKVClient(conn), i, lease.ID))
 	}
 	report, err := load.MeasurePairs(ctx, load.Config{Addrs: []string{leader}, Warmup: o.warmup, Duration: o.duration, ServerPIDs: s.processIDs}, clients)
-	return []*load.Report{report}, err
+	h.check(err)
+	return []*load.Report{report}
 }
 
 // etcdPairs returns the function that a client repeats. It uses one key after the other.

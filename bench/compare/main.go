@@ -13,7 +13,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -29,7 +28,7 @@ type options struct {
 	duration, warmup time.Duration
 	onlyMeasurements string
 	workDir          string
-	lockd, etcd      string // paths of the binaries
+	etcd             string // path of the binary
 }
 
 func main() {
@@ -44,23 +43,19 @@ func main() {
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
 	flag.StringVar(&o.etcd, "etcd", "", "`path` of etcd's binary; default: etcd is not measured")
 	flag.Parse()
-	if err := compareServers(ctx, o); err != nil {
-		fmt.Fprintln(os.Stderr, "compare:", err)
-		os.Exit(1)
-	}
+	h := &harness{workDir: o.workDir}
+	defer h.cleanUp(0)
+	compareServers(ctx, h, o)
 }
 
-func compareServers(ctx context.Context, o options) error {
+func compareServers(ctx context.Context, h *harness, o options) {
 	todo, err := selectMeasurements(o.onlyMeasurements)
-	if err != nil {
-		return err
+	h.check(err)
+	if h.workDir == "" {
+		h.workDir = h.TempDir()
+		h.Cleanup(func() { os.RemoveAll(h.workDir) })
 	}
-	if o.workDir == "" {
-		if o.workDir, err = os.MkdirTemp("", "lockd-compare-"); err != nil {
-			return err
-		}
-		defer os.RemoveAll(o.workDir)
-	}
+	h.Cleanup(func() { h.check(proc.RemoveBinary()) })
 	var besideOthers, bySize []measurement
 	for _, m := range todo {
 		if m.comparesSizes() {
@@ -69,43 +64,29 @@ func compareServers(ctx context.Context, o options) error {
 			besideOthers = append(besideOthers, m)
 		}
 	}
-	results, err := measureRounds(ctx, o, startServers, besideOthers)
-	if err == nil {
-		var more []measurementResult
-		more, err = measureRounds(ctx, o, startClusterSizes, bySize)
-		results = append(results, more...)
-	}
-	if err = errors.Join(err, proc.RemoveBinary()); err != nil {
-		return err
-	}
+	results := measureRounds(ctx, h, o, startServers, besideOthers)
+	results = append(results, measureRounds(ctx, h, o, startClusterSizes, bySize)...)
 	todo = append(besideOthers, bySize...)
-	if err := writeResults(os.Stdout, todo, results); err != nil {
-		return err
-	}
-	return writeGoals(os.Stdout, todo, results)
+	h.check(writeResults(os.Stdout, todo, results))
+	h.check(writeGoals(os.Stdout, todo, results))
 }
 
 // measureRounds starts servers, measures all of todo in each round, and ends the servers.
-func measureRounds(ctx context.Context, o options, start func(*harness, options) []measuredServer, todo []measurement) ([]measurementResult, error) {
+func measureRounds(ctx context.Context, h *harness, o options, start func(*harness, options) []measuredServer, todo []measurement) []measurementResult {
 	if len(todo) == 0 {
-		return nil, nil
+		return nil
 	}
 	results := make([]measurementResult, len(todo))
-	h := &harness{workDir: o.workDir}
-	return results, h.run(func() error {
-		o.lockd = proc.BuildBinary(h)
-		servers := start(h, o)
-		for round := range o.rounds {
-			for i, m := range todo {
-				fmt.Fprintf(os.Stderr, "round %d of %d: %v\n", round+1, o.rounds, m)
-				if results[i] == nil {
-					results[i] = measurementResult{}
-				}
-				if err := results[i].measureRound(ctx, o, m, servers); err != nil {
-					return fmt.Errorf("%v: %w", m, err)
-				}
+	defer h.cleanUp(len(h.cleanups))
+	servers := start(h, o)
+	for round := range o.rounds {
+		for i, m := range todo {
+			fmt.Fprintf(os.Stderr, "round %d of %d: %v\n", round+1, o.rounds, m)
+			if results[i] == nil {
+				results[i] = measurementResult{}
 			}
+			results[i].measureRound(ctx, h, o, m, servers)
 		}
-		return nil
-	})
+	}
+	return results
 }

@@ -1,16 +1,17 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 
 	"lockd/bench/load"
+	"lockd/internal/proc"
 )
 
 // The names of the measured servers. Those of different sizes are in clusterSizes.
@@ -96,7 +97,7 @@ func selectMeasurements(list string) ([]measurement, error) {
 // measurementResult has the reports about each server, by target nodes and then by round.
 type measurementResult map[string][][]*load.Report
 
-func (r measurementResult) measureRound(ctx context.Context, o options, m measurement, servers []measuredServer) error {
+func (r measurementResult) measureRound(ctx context.Context, h *harness, o options, m measurement, servers []measuredServer) {
 	for _, s := range servers {
 		if !slices.Contains(m.servers, s.name) {
 			continue
@@ -108,26 +109,22 @@ func (r measurementResult) measureRound(ctx context.Context, o options, m measur
 		case s.name == etcdName:
 			measure = measureEtcd
 		}
-		reports, err := measure(ctx, o, m, s)
-		if err != nil {
-			return fmt.Errorf("%s: %w", s.name, err)
-		}
+		reports := measure(ctx, h, o, m, s)
 		if r[s.name] == nil {
 			r[s.name] = make([][]*load.Report, len(reports))
 		}
 		if len(reports) != len(r[s.name]) {
-			return fmt.Errorf("%s: %d reports, %d in the previous round", s.name, len(reports), len(r[s.name]))
+			h.Fatalf("%s: %d reports, %d in the previous round", s.name, len(reports), len(r[s.name]))
 		}
 		for i, report := range reports {
 			r[s.name][i] = append(r[s.name][i], report)
 		}
 	}
-	return nil
 }
 
 // runLockdBench runs lockd bench as a separate process, so that the CPU time of the
 // clients is measured alone.
-func runLockdBench(ctx context.Context, o options, m measurement, s measuredServer) ([]*load.Report, error) {
+func runLockdBench(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []*load.Report {
 	workload := m.workload
 	if workload == sizesWorkload {
 		workload = "pair"
@@ -136,23 +133,20 @@ func runLockdBench(ctx context.Context, o options, m measurement, s measuredServ
 	for _, id := range s.processIDs {
 		processIDs = append(processIDs, strconv.Itoa(id))
 	}
-	var stdout, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, o.lockd, "bench", "--output", "json",
+	cmd := exec.CommandContext(ctx, proc.BuildBinary(h), "bench", "--output", "json",
 		"--addr", strings.Join(s.addrs, ","), "--workload", workload, "--clients", strconv.Itoa(m.clients),
 		"--duration", o.duration.String(), "--warmup", o.warmup.String(), "--server-pids", strings.Join(processIDs, ","))
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, strings.TrimSpace(stderr.String()))
-	}
+	cmd.Stderr = os.Stderr
+	output, err := cmd.Output()
+	h.check(err)
 	var reports []*load.Report
-	if err := json.Unmarshal(stdout.Bytes(), &reports); err != nil {
-		return nil, fmt.Errorf("report: %w", err)
-	}
-	return reports, nil
+	h.check(json.Unmarshal(output, &reports))
+	return reports
 }
 
 // measureIdle measures the servers without any client.
-func measureIdle(ctx context.Context, o options, _ measurement, s measuredServer) ([]*load.Report, error) {
+func measureIdle(ctx context.Context, h *harness, o options, _ measurement, s measuredServer) []*load.Report {
 	report, err := load.MeasurePairs(ctx, load.Config{Duration: o.duration, ServerPIDs: s.processIDs}, nil)
-	return []*load.Report{report}, err
+	h.check(err)
+	return []*load.Report{report}
 }

@@ -31,9 +31,7 @@ func startServers(h *harness, o options) []measuredServer {
 // "lockd bench" runs.
 func startNoop(h *harness) measuredServer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		h.Fatal(err)
-	}
+	h.check(err)
 	server := &http.Server{Handler: noop.New()}
 	go server.Serve(l)
 	h.Cleanup(func() { server.Close() })
@@ -49,31 +47,28 @@ func startCluster(h *harness, nodes int, args ...string) measuredServer {
 	return s
 }
 
-// harness implements proc.T, so that this command starts its nodes as the tests do.
+// harness implements proc.T, so that this command starts its nodes as the tests do. As in a test,
+// only the main goroutine may report a fatal error, which cleans up and ends the command.
 type harness struct {
 	workDir  string
 	failed   bool
 	cleanups []func()
 }
 
-// fatalError is the panic of Fatalf.
-type fatalError struct{ error }
+// cleanUp runs the cleanups in reverse order, until only the first kept ones are left.
+func (h *harness) cleanUp(kept int) {
+	for len(h.cleanups) > kept {
+		last := h.cleanups[len(h.cleanups)-1]
+		h.cleanups = h.cleanups[:len(h.cleanups)-1]
+		last()
+	}
+}
 
-// run calls measure and then cleans up. It returns the first fatal error.
-func (h *harness) run(measure func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			fatal, ok := p.(fatalError)
-			if !ok {
-				panic(p)
-			}
-			err = fatal.error
-		}
-		for i := len(h.cleanups) - 1; i >= 0; i-- {
-			h.cleanups[i]()
-		}
-	}()
-	return measure()
+// check ends the command if err is not nil.
+func (h *harness) check(err error) {
+	if err != nil {
+		h.Fatal(err)
+	}
 }
 
 func (h *harness) Helper()                        {}
@@ -83,14 +78,13 @@ func (h *harness) Logf(format string, a ...any)   { fmt.Fprintf(os.Stderr, forma
 func (h *harness) Errorf(format string, a ...any) { h.failed = true; h.Logf(format, a...) }
 func (h *harness) Fatal(a ...any)                 { h.Fatalf("%s", fmt.Sprint(a...)) }
 func (h *harness) Fatalf(format string, a ...any) {
-	h.failed = true
-	panic(fatalError{fmt.Errorf(format, a...)})
+	h.Errorf("compare: "+format, a...)
+	h.cleanUp(0)
+	os.Exit(1)
 }
 
 func (h *harness) TempDir() string {
 	dir, err := os.MkdirTemp(h.workDir, "data-")
-	if err != nil {
-		h.Fatal(err)
-	}
+	h.check(err)
 	return dir
 }

@@ -47,7 +47,6 @@ func (t *leanTransport) connect(r *http.Request) (err error) {
 		t.conn, err = (&net.Dialer{}).DialContext(r.Context(), "tcp", r.URL.Host)
 	}
 	if err != nil {
-		t.conn = nil
 		return err
 	}
 	t.connectedHost = r.URL.Host

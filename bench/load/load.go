@@ -2,9 +2,7 @@
 // responses.
 //
 // The clients share the machine with the cluster, so they must cost little CPU time. Each
-// has one goroutine and one connection. They use package client. The client "lean" sends
-// its requests on its own goroutine, and the client "net/http" shows the usual cost of a Go
-// program.
+// has one goroutine and one connection. They use package client, with a leanTransport.
 //
 // The state of a client belongs to its goroutine. Clients share the phase of the run and,
 // if they share locks, the exclusionCheckers.
@@ -13,10 +11,10 @@ package load
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -82,7 +80,7 @@ func Run(ctx context.Context, c Config) ([]*Report, error) {
 	for i, addr := range c.Addrs {
 		c.Addrs[i] = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(addr), "http://"), "/")
 	}
-	id := newRunID()
+	id := fmt.Sprintf("%08x", rand.Uint32()) // makes the namespaces of each run different
 	if c.ClientCount > 1 {
 		report, err := measureRun(ctx, c, id, "all")
 		return []*Report{report}, err
@@ -101,13 +99,6 @@ func Run(ctx context.Context, c Config) ([]*Report, error) {
 		reports = append(reports, report)
 	}
 	return reports, nil
-}
-
-// newRunID makes the namespaces of each run different.
-func newRunID() string {
-	var b [4]byte
-	rand.Read(b[:])
-	return hex.EncodeToString(b[:])
 }
 
 func clientNamespace(runID string, client int) string {
@@ -149,23 +140,23 @@ func measureRun(ctx context.Context, c Config, id, target string) (*Report, erro
 	for i := range c.ClientCount {
 		restClient := newRESTClient(c.Credentials)
 		restClient.HTTPClient = &http.Client{Transport: newLeanTransport(tlsConfig)}
+		defer restClient.Close()
 		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs, restClient))
 	}
-	defer func() {
-		for _, client := range r.clients {
-			_ = client.restClient.Close() // fails only for locks, and it has none
-		}
-	}()
 	if err := r.forEachClient(ctx, (*benchClient).prepareWorkload); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
+	// The leases also expire by themselves, and an error here does not change the measured values.
+	defer r.forEachClient(ctx, (*benchClient).revokeLeases)
+	return r.measure(ctx, c, target)
+}
+
+// measure runs the prepared clients, and returns their report.
+func (r *benchRun) measure(ctx context.Context, c Config, target string) (*Report, error) {
 	before, after, err := r.runPhases(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	// The leases also expire by themselves, and an error here does not change the
-	// measured values.
-	_ = r.forEachClient(ctx, (*benchClient).revokeLeases)
 	report := newReport(c, target, r.workloadKind, r.clients)
 	report.applyUsage(before, after)
 	for i := range r.exclusions {
@@ -216,10 +207,8 @@ func (r *benchRun) runPhases(ctx context.Context, c Config) (before, after resou
 
 // sleepWithContext waits for d, or returns an error if ctx ends before.
 func sleepWithContext(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -228,12 +217,7 @@ func sleepWithContext(ctx context.Context, d time.Duration) error {
 
 // Workloads returns the possible values of Config.Workload.
 func Workloads() []string {
-	names := make([]string, 0, len(workloads))
-	for name := range workloads {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	return slices.SortedFunc(maps.Keys(workloads), func(a, b string) int {
 		return cmp.Compare(workloads[a].listOrder, workloads[b].listOrder)
 	})
-	return names
 }

@@ -278,7 +278,7 @@ func TestServerResourceUsage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if u.serverUsages[0].pid != pid || u.ownCPUTime <= 0 {
+	if u.serverUsages[0].PID != pid || u.ownCPUTime <= 0 {
 		t.Errorf("%+v", u)
 	}
 	if _, err := readUsage([]int{1 << 30}); err == nil {

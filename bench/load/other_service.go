@@ -15,13 +15,7 @@ func MeasurePairs(ctx context.Context, c Config, clients []func(context.Context)
 		client.usePair = usePair
 		r.clients = append(r.clients, client)
 	}
-	before, after, err := r.runPhases(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	report := newReport(c, "leader", r.workloadKind, r.clients)
-	report.applyUsage(before, after)
-	return report, nil
+	return r.measure(ctx, c, "leader")
 }
 
 func (c *benchClient) measurePair(ctx context.Context) error {

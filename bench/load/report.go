@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -127,8 +128,8 @@ func (r *Report) applyUsage(before, after resourceUsage) {
 	for i, s := range after.serverUsages {
 		earlier := before.serverUsages[i]
 		r.Servers = append(r.Servers, ServerReport{
-			PID: s.pid, CPUSeconds: (s.cpuTime - earlier.cpuTime).Seconds(),
-			ContextSwitches: s.contextSwitches - earlier.contextSwitches, WrittenBytes: s.writtenBytes - earlier.writtenBytes,
+			PID: s.PID, CPUSeconds: s.CPUSeconds - earlier.CPUSeconds,
+			ContextSwitches: s.ContextSwitches - earlier.ContextSwitches, WrittenBytes: s.WrittenBytes - earlier.WrittenBytes,
 		})
 	}
 }
@@ -136,12 +137,9 @@ func (r *Report) applyUsage(before, after resourceUsage) {
 // Requests returns the number of answered requests. A "pair" is not counted, because it
 // consists of an acquire and a release.
 func (r *Report) Requests() uint64 {
-	if len(r.Operations) == 1 {
-		return r.Operations[0].Count
-	}
 	var n uint64
 	for _, op := range r.Operations {
-		if op.Name != "pair" {
+		if op.Name != "pair" || len(r.Operations) == 1 {
 			n += op.Count
 		}
 	}
@@ -197,12 +195,9 @@ func (r *Report) cpuUsageText(seconds float64) string {
 }
 
 func countsText(counts map[string]int) string {
-	if len(counts) == 0 {
-		return "none"
-	}
 	var parts []string
 	for _, code := range slices.Sorted(maps.Keys(counts)) {
 		parts = append(parts, fmt.Sprintf("%s %d", code, counts[code]))
 	}
-	return strings.Join(parts, ", ")
+	return cmp.Or(strings.Join(parts, ", "), "none")
 }

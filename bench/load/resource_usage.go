@@ -14,14 +14,7 @@ import (
 type resourceUsage struct {
 	measuredAt   time.Time
 	ownCPUTime   time.Duration // of this process, which runs the clients
-	serverUsages []serverUsage
-}
-
-type serverUsage struct {
-	pid             int
-	cpuTime         time.Duration
-	contextSwitches uint64
-	writtenBytes    uint64 // bytes sent to the disks
+	serverUsages []ServerReport
 }
 
 func readUsage(pids []int) (resourceUsage, error) {
@@ -41,7 +34,7 @@ func readUsage(pids []int) (resourceUsage, error) {
 	return u, nil
 }
 
-func readServerUsage(pid int) (s serverUsage, err error) {
+func readServerUsage(pid int) (s ServerReport, err error) {
 	process, err := procfs.NewProc(pid)
 	if err != nil {
 		return s, err
@@ -55,13 +48,13 @@ func readServerUsage(pid int) (s serverUsage, err error) {
 		return s, err
 	}
 	threads, err := procfs.AllThreads(pid)
-	s = serverUsage{pid: pid, cpuTime: time.Duration(stat.CPUTime() * float64(time.Second)), writtenBytes: io.WriteBytes}
+	s = ServerReport{PID: pid, CPUSeconds: stat.CPUTime(), WrittenBytes: io.WriteBytes}
 	for _, thread := range threads { // Go seldom ends a thread, so the sum of their context switches grows
 		status, err := thread.NewStatus()
 		if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
 			return s, err
 		}
-		s.contextSwitches += status.TotalCtxtSwitches()
+		s.ContextSwitches += status.TotalCtxtSwitches()
 	}
 	return s, err
 }
