@@ -27,16 +27,16 @@ const leaseTTL = 30 * time.Second
 func New() http.Handler {
 	s := &noopServer{}
 	r := mux.NewRouter().UseEncodedPath().SkipClean(true)
-	r.HandleFunc("/v1/namespaces/{ns}/locks/{name}/acquire", s.acquireLock).Methods(http.MethodPost)
-	r.HandleFunc("/v1/namespaces/{ns}/locks/{name}/release", s.releaseLock).Methods(http.MethodPost)
-	r.HandleFunc("/v1/multilock/acquire", s.acquireMultilock).Methods(http.MethodPost)
+	r.HandleFunc("/v1/namespaces/{ns}/locks/{name}/acquire", handle(http.StatusOK, s.acquireLock)).Methods(http.MethodPost)
+	r.HandleFunc("/v1/namespaces/{ns}/locks/{name}/release", handle(http.StatusOK, s.releaseLock)).Methods(http.MethodPost)
+	r.HandleFunc("/v1/multilock/acquire", handle(http.StatusOK, s.acquireMultilock)).Methods(http.MethodPost)
 	r.HandleFunc("/v1/multilock/release", answerAlways(map[string]any{"released": []any{}, "not_held": []any{}})).Methods(http.MethodPost)
-	r.HandleFunc("/v1/leases", s.createLease).Methods(http.MethodPost)
-	r.HandleFunc("/v1/leases/keepalive", s.renewLeases).Methods(http.MethodPost)
-	r.HandleFunc("/v1/leases/{lease}/keepalive", s.renewLease).Methods(http.MethodPost)
+	r.HandleFunc("/v1/leases", handle(http.StatusCreated, s.createLease)).Methods(http.MethodPost)
+	r.HandleFunc("/v1/leases/keepalive", handle(http.StatusOK, s.renewLeases)).Methods(http.MethodPost)
+	r.HandleFunc("/v1/leases/{lease}/keepalive", handle(http.StatusOK, s.renewLease)).Methods(http.MethodPost)
 	r.HandleFunc("/v1/leases/{lease}", answerAlways(map[string]any{"released": []any{}})).Methods(http.MethodDelete)
 	r.HandleFunc("/v1/cluster", answerAlways(map[string]any{"id": "noop", "node": "noop"})).Methods(http.MethodGet)
-	r.HandleFunc("/v1/cluster/ring", s.getRing).Methods(http.MethodGet)
+	r.HandleFunc("/v1/cluster/ring", handle(http.StatusOK, s.getRing)).Methods(http.MethodGet)
 	return r
 }
 
@@ -45,11 +45,7 @@ type noopServer struct{ lastToken, leaseCount atomic.Uint64 }
 
 // answerAlways returns a handler that gives every request the same answer.
 func answerAlways(answer any) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if decodeBody(w, r, &struct{}{}) {
-			replyJSON(w, http.StatusOK, answer)
-		}
-	}
+	return handle(http.StatusOK, func(http.ResponseWriter, *http.Request, *struct{}) any { return answer })
 }
 
 // leaseAnswer is the part that all answers about a lease have in common.
@@ -80,11 +76,7 @@ type acquireResponse struct {
 	AcquiredAt time.Time `json:"acquired_at"`
 }
 
-func (s *noopServer) acquireLock(w http.ResponseWriter, r *http.Request) {
-	var req api.AcquireRequest
-	if !decodeBody(w, r, &req) {
-		return
-	}
+func (s *noopServer) acquireLock(w http.ResponseWriter, r *http.Request, req *api.AcquireRequest) any {
 	vars := mux.Vars(r)
 	answer := acquireResponse{
 		leaseAnswer: s.describeLease(req.Lease), LockName: api.LockName{Namespace: vars["ns"], Lock: vars["name"]},
@@ -92,23 +84,17 @@ func (s *noopServer) acquireLock(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Lockd-Lease", answer.Lease)
 	w.Header().Set("Lockd-Token", strconv.FormatUint(answer.Token, 10))
-	replyJSON(w, http.StatusOK, answer)
+	return answer
 }
 
-func (s *noopServer) releaseLock(w http.ResponseWriter, r *http.Request) {
-	if decodeBody(w, r, &api.ReleaseRequest{}) {
-		replyJSON(w, http.StatusOK, struct {
-			Released bool   `json:"released"`
-			Token    uint64 `json:"token"`
-		}{true, s.lastToken.Load()})
-	}
+func (s *noopServer) releaseLock(http.ResponseWriter, *http.Request, *api.ReleaseRequest) any {
+	return struct {
+		Released bool   `json:"released"`
+		Token    uint64 `json:"token"`
+	}{true, s.lastToken.Load()}
 }
 
-func (s *noopServer) acquireMultilock(w http.ResponseWriter, r *http.Request) {
-	var req api.MultilockRequest
-	if !decodeBody(w, r, &req) {
-		return
-	}
+func (s *noopServer) acquireMultilock(w http.ResponseWriter, r *http.Request, req *api.MultilockRequest) any {
 	answer := struct {
 		leaseAnswer
 		WaitedMS int64             `json:"waited_ms"`
@@ -117,74 +103,60 @@ func (s *noopServer) acquireMultilock(w http.ResponseWriter, r *http.Request) {
 	for _, lock := range req.Locks {
 		answer.Grants = append(answer.Grants, api.GrantedLock{LockName: lock.LockName, Mode: api.Exclusive, Token: s.lastToken.Add(1)})
 	}
-	replyJSON(w, http.StatusOK, answer)
+	return answer
 }
 
-func (s *noopServer) createLease(w http.ResponseWriter, r *http.Request) {
-	answer := struct {
-		leaseAnswer
-		Namespace string `json:"namespace"`
-		Owner     string `json:"owner"`
-	}{}
-	if decodeBody(w, r, &answer) {
-		answer.leaseAnswer = s.describeLease("")
-		replyJSON(w, http.StatusCreated, answer)
-	}
+type createdLease struct {
+	leaseAnswer
+	Namespace string `json:"namespace"`
+	Owner     string `json:"owner"`
 }
 
-func (s *noopServer) renewLease(w http.ResponseWriter, r *http.Request) {
-	if decodeBody(w, r, &struct{}{}) {
-		answer := s.describeLease(mux.Vars(r)["lease"])
-		answer.Lease = "" // the secret stays as it is
-		replyJSON(w, http.StatusOK, answer)
-	}
+func (s *noopServer) createLease(_ http.ResponseWriter, _ *http.Request, l *createdLease) any {
+	l.leaseAnswer = s.describeLease("")
+	return l
 }
 
-func (s *noopServer) renewLeases(w http.ResponseWriter, r *http.Request) {
-	var req api.KeepaliveRequest
-	if !decodeBody(w, r, &req) {
-		return
-	}
+func (s *noopServer) renewLease(_ http.ResponseWriter, r *http.Request, _ *struct{}) any {
+	answer := s.describeLease(mux.Vars(r)["lease"])
+	answer.Lease = "" // the secret stays as it is
+	return answer
+}
+
+func (s *noopServer) renewLeases(w http.ResponseWriter, r *http.Request, req *api.KeepaliveRequest) any {
 	results := make([]leaseAnswer, 0, len(req.Leases))
 	for _, lease := range req.Leases {
 		answer := s.describeLease(lease)
 		answer.Lease = ""
 		results = append(results, answer)
 	}
-	replyJSON(w, http.StatusOK, map[string]any{"results": results})
+	return map[string]any{"results": results}
 }
 
 // groupCount is the number of groups that getRing reports, so that clients find
 // namespaces of different groups.
 const groupCount = 4
 
-func (s *noopServer) getRing(w http.ResponseWriter, r *http.Request) {
+func (s *noopServer) getRing(_ http.ResponseWriter, r *http.Request, _ *struct{}) any {
 	namespace := r.URL.Query().Get("namespace")
 	group := 1 + crc32.ChecksumIEEE([]byte(namespace))%groupCount
-	replyJSON(w, http.StatusOK, map[string]any{"namespace": namespace, "group": group, "leader": "noop", "epoch": 1})
+	return map[string]any{"namespace": namespace, "group": group, "leader": "noop", "epoch": 1}
 }
 
-func decodeBody(w http.ResponseWriter, r *http.Request, into any) bool {
-	if r.ContentLength == 0 {
-		return true
+// handle returns a handler that decodes a body of type T, and encodes the answer to it.
+func handle[T any](status int, answer func(http.ResponseWriter, *http.Request, *T) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var req T
+		if r.ContentLength != 0 {
+			if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
+				http.Error(w, err.Error(), http.StatusBadRequest)
+				return
+			}
+		}
+		body, _ := json.Marshal(answer(w, r, &req)) // all answers have a JSON form
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+		w.WriteHeader(status)
+		_, _ = w.Write(body) // an error means that the client has disconnected
 	}
-	if err := json.NewDecoder(r.Body).Decode(into); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return false
-	}
-	return true
-}
-
-// replyJSON writes the answer. It ignores write errors, which mean that the client has
-// disconnected.
-func replyJSON(w http.ResponseWriter, status int, answer any) {
-	body, err := json.Marshal(answer)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	w.WriteHeader(status)
-	_, _ = w.Write(body)
 }
