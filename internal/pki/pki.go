@@ -11,11 +11,9 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"net/url"
 	"strconv"
@@ -41,7 +39,7 @@ type Authority struct {
 	// Predecessor is a certificate for the same key, signed by the authority before. Whoever
 	// trusts only that one accepts the new authority by it. It is nil for a first authority.
 	Predecessor *x509.Certificate
-	key         *ecdsa.PrivateKey
+	key         crypto.Signer
 }
 
 // NewAuthority creates an authority. The one that it replaces may be nil.
@@ -50,12 +48,8 @@ func NewAuthority(replaced *Authority) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	hash, err := hashPublicKey(key.Public())
-	if err != nil {
-		return nil, err
-	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "lockd authority " + hex.EncodeToString(hash[:4])}, // chains are found by this name
+		Subject: pkix.Name{CommonName: "lockd authority " + rand.Text()[:8]}, // chains are found by this name
 		IsCA:    true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		NotBefore: time.Now().Add(-clockTolerance), NotAfter: time.Now().Add(authorityLifetime),
 	}
@@ -71,33 +65,16 @@ func NewAuthority(replaced *Authority) (*Authority, error) {
 
 // ParseAuthority decodes an authority from the result of Encode.
 func ParseAuthority(encoded []byte) (*Authority, error) {
-	var certificates []*x509.Certificate
-	a := &Authority{}
-	for block, rest := pem.Decode(encoded); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != pemCertificate {
-			key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-			if err != nil {
-				return nil, err
-			}
-			a.key, _ = key.(*ecdsa.PrivateKey)
-			continue
-		}
-		certificate, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, err
-		}
-		certificates = append(certificates, certificate)
+	pair, err := tls.X509KeyPair(encoded, encoded)
+	if err != nil {
+		return nil, fmt.Errorf("pki: an authority without its certificate or its key: %w", err)
 	}
-	if len(certificates) == 0 || a.key == nil || !a.key.PublicKey.Equal(certificates[0].PublicKey) {
-		return nil, errors.New("pki: an authority without its certificate or its key")
+	a := &Authority{Certificate: pair.Leaf, key: pair.PrivateKey.(crypto.Signer)}
+	if len(pair.Certificate) > 1 {
+		a.Predecessor, err = x509.ParseCertificate(pair.Certificate[1])
 	}
-	if a.Certificate = certificates[0]; len(certificates) > 1 {
-		a.Predecessor = certificates[1]
-	}
-	return a, nil
+	return a, err
 }
-
-const pemCertificate = "CERTIFICATE"
 
 // Encode returns the authority with its private key, as PEM.
 func (a *Authority) Encode() ([]byte, error) {
@@ -115,9 +92,18 @@ func (a *Authority) Encode() ([]byte, error) {
 // EncodeCertificates returns certificates as PEM.
 func EncodeCertificates(certificates ...*x509.Certificate) (encoded []byte) {
 	for _, c := range certificates {
-		encoded = append(encoded, pem.EncodeToMemory(&pem.Block{Type: pemCertificate, Bytes: c.Raw})...)
+		encoded = append(encoded, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
 	}
 	return encoded
+}
+
+// DecodeCertificates is the inverse of EncodeCertificates.
+func DecodeCertificates(encoded []byte) ([]*x509.Certificate, error) {
+	var raw []byte
+	for block, rest := pem.Decode(encoded); block != nil; block, rest = pem.Decode(rest) {
+		raw = append(raw, block.Bytes...)
+	}
+	return x509.ParseCertificates(raw)
 }
 
 // NodeRequest describes the certificate of a node.
@@ -161,14 +147,8 @@ func (a *Authority) Sign(template *x509.Certificate, of crypto.PublicKey) (*x509
 	return sign(template, a.Certificate, of, a.key)
 }
 
-func sign(template, parent *x509.Certificate, of crypto.PublicKey, by *ecdsa.PrivateKey) (*x509.Certificate, error) {
-	signed := *template
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, err
-	}
-	signed.SerialNumber = serial
-	raw, err := x509.CreateCertificate(rand.Reader, &signed, parent, of, by)
+func sign(template, parent *x509.Certificate, of crypto.PublicKey, by crypto.Signer) (*x509.Certificate, error) {
+	raw, err := x509.CreateCertificate(rand.Reader, template, parent, of, by)
 	if err != nil {
 		return nil, err
 	}
@@ -177,11 +157,6 @@ func sign(template, parent *x509.Certificate, of crypto.PublicKey, by *ecdsa.Pri
 
 // HashKey returns the hash of a certificate's public key.
 func HashKey(c *x509.Certificate) KeyHash { return sha256.Sum256(c.RawSubjectPublicKeyInfo) }
-
-func hashPublicKey(key crypto.PublicKey) (KeyHash, error) {
-	raw, err := x509.MarshalPKIXPublicKey(key)
-	return sha256.Sum256(raw), err
-}
 
 const nodePath = "/node/"
 

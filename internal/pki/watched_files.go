@@ -53,13 +53,11 @@ func (w *WatchedFiles) Reload() (changed bool, err error) {
 // Follow looks for changed files until ctx ends. It calls failed once for files that cannot be
 // used.
 func (w *WatchedFiles) Follow(ctx context.Context, failed func(error)) {
-	ticker := time.NewTicker(filesCheckInterval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ticker.C:
+		case <-time.After(filesCheckInterval):
 		}
 		if changed, err := w.Reload(); changed && err != nil {
 			failed(err)

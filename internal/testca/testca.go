@@ -25,9 +25,7 @@ type Authority struct {
 func New(t testing.TB) *Authority {
 	t.Helper()
 	signer, err := pki.NewAuthority(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return &Authority{t, signer}
 }
 
@@ -58,19 +56,13 @@ func (a *Authority) Issue(r Request) tls.Certificate {
 	}
 	for _, text := range r.URIs {
 		uri, err := url.Parse(text)
-		if err != nil {
-			a.t.Fatal(err)
-		}
+		check(a.t, err)
 		template.URIs = append(template.URIs, uri)
 	}
 	key, err := pki.NewNodeKey()
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	check(a.t, err)
 	leaf, err := a.signer.Sign(template, key.Public())
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	check(a.t, err)
 	return tls.Certificate{Certificate: [][]byte{leaf.Raw}, PrivateKey: key, Leaf: leaf}
 }
 
@@ -78,7 +70,7 @@ func (a *Authority) Issue(r Request) tls.Certificate {
 func (a *Authority) File() string {
 	a.t.Helper()
 	path := filepath.Join(a.t.TempDir(), "ca.pem")
-	writeFile(a.t, path, pki.EncodeCertificates(a.signer.Certificate))
+	check(a.t, os.WriteFile(path, pki.EncodeCertificates(a.signer.Certificate), 0o600))
 	return path
 }
 
@@ -91,18 +83,9 @@ func (a *Authority) IssueFiles(certificateFile, keyFile string, r Request) {
 func writeCertificate(t testing.TB, certificateFile, keyFile string, cert tls.Certificate) {
 	t.Helper()
 	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	writeFile(t, certificateFile, pki.EncodeCertificates(cert.Leaf))
-	writeFile(t, keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
-}
-
-func writeFile(t testing.TB, path string, text []byte) {
-	t.Helper()
-	if err := os.WriteFile(path, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
+	check(t, os.WriteFile(certificateFile, pki.EncodeCertificates(cert.Leaf), 0o600))
+	check(t, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600))
 }
 
 // Files are the paths of PEM files.
@@ -118,14 +101,20 @@ func FilesIn(dir string) Files {
 func WriteFiles(t testing.TB, dir string, cert tls.Certificate, authorities ...*Authority) Files {
 	t.Helper()
 	f := FilesIn(dir)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.MkdirAll(dir, 0o700))
 	var trusted []byte
 	for _, a := range authorities {
 		trusted = append(trusted, pki.EncodeCertificates(a.signer.Certificate)...)
 	}
 	writeCertificate(t, f.Certificate, f.Key, cert)
-	writeFile(t, f.Authorities, trusted)
+	check(t, os.WriteFile(f.Authorities, trusted, 0o600))
 	return f
+}
+
+// check fails the test if err is not nil.
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
