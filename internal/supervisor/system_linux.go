@@ -1,12 +1,11 @@
 package supervisor
 
 import (
-	"bytes"
 	"errors"
 	"os"
-	"path/filepath"
 	"strconv"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -32,36 +31,12 @@ func newSharedFile() (*os.File, error) {
 }
 
 // listProcesses reads /proc. A process that ends meanwhile may be missing.
-func listProcesses() ([]process, error) {
-	paths, err := filepath.Glob("/proc/[0-9]*/stat")
-	if err != nil {
-		return nil, err
-	}
-	var all []process
-	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			continue // it has ended
-		}
-		if p, ok := parseStat(text); ok {
-			all = append(all, p)
+func listProcesses() (all []process, err error) {
+	found, err := procfs.AllProcs()
+	for _, p := range found {
+		if stat, err := p.Stat(); err == nil { // else the process has ended
+			all = append(all, process{stat.PID, stat.PPID, stat.Comm})
 		}
 	}
-	return all, nil
-}
-
-// parseStat reads a line such as "12 (a name) S 1 …": the fields after the name are the
-// state and the parent. The name may have brackets and spaces.
-func parseStat(text []byte) (process, bool) {
-	opening, closing := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
-	if opening < 1 || closing < opening {
-		return process{}, false
-	}
-	fields := bytes.Fields(text[closing+1:])
-	if len(fields) < 2 {
-		return process{}, false
-	}
-	id, idErr := strconv.Atoi(string(bytes.TrimSpace(text[:opening])))
-	parent, parentErr := strconv.Atoi(string(fields[1]))
-	return process{id, parent, string(text[opening+1 : closing])}, idErr == nil && parentErr == nil
+	return all, err
 }

@@ -19,6 +19,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -161,13 +162,7 @@ func jobProcess() int {
 // signalsNotIgnored leaves out signals that this process was started to ignore, as
 // nohup(1) does: the command then ignores them too.
 func signalsNotIgnored() []os.Signal {
-	var signals []os.Signal
-	for _, s := range forwardedSignals {
-		if !signal.Ignored(s) {
-			signals = append(signals, s)
-		}
-	}
-	return signals
+	return slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)
 }
 
 // hasTerminal reports whether this process group is that of the terminal. The terminal
