@@ -37,60 +37,50 @@ type Report struct {
 	Trace []string
 }
 
-// visitedState has the hash of a state and the index of the state from which it was first
-// reached. With a million states, two have the same 64-bit hash in one of thirty million
-// runs.
-type visitedState struct {
-	stateHash   uint64
-	parentVisit int
-}
-
-// exploration is one breadth-first search. visitedStates is in the order of discovery.
+// exploration is one breadth-first search. It knows states by their hashes. With a million states,
+// two have the same 64-bit hash in one of thirty million runs.
 type exploration[S comparable] struct {
 	Model[S]
-	hashSeed      maphash.Seed
-	seenHashes    map[uint64]struct{}
-	visitedStates []visitedState
-	nextLayer     []S
+	hashSeed  maphash.Seed
+	parents   map[uint64]uint64 // the state from which each one was first reached; 0 for the start
+	nextLayer []S
 }
 
 // Explore visits every reachable state in breadth-first order. It stops at the first bad
 // one.
 func (m Model[S]) Explore() Report {
-	x := exploration[S]{Model: m, hashSeed: maphash.MakeSeed(), seenHashes: map[uint64]struct{}{}}
-	x.discoverState(m.StartState, -1)
+	x := exploration[S]{Model: m, hashSeed: maphash.MakeSeed(), parents: map[uint64]uint64{}}
+	x.discoverState(m.StartState, 0)
 	var report Report
-	for at := 0; len(x.nextLayer) > 0; {
+	for len(x.nextLayer) > 0 {
 		layer := x.nextLayer
 		x.nextLayer = nil
 		for _, s := range layer {
+			at := maphash.Comparable(x.hashSeed, s)
 			quiet := x.expandState(s, at)
 			if quiet {
 				report.QuietStates++
 			}
 			if wrong := m.CheckState(s, quiet); wrong != "" {
-				return Report{len(x.visitedStates), report.QuietStates, wrong, x.traceTo(at)}
+				return Report{len(x.parents), report.QuietStates, wrong, x.traceTo(at)}
 			}
-			at++
 		}
 	}
-	report.StateCount = len(x.visitedStates)
+	report.StateCount = len(x.parents)
 	return report
 }
 
 // discoverState adds a state to the next layer, unless it is already known.
-func (x *exploration[S]) discoverState(s S, parent int) {
+func (x *exploration[S]) discoverState(s S, parent uint64) {
 	hash := maphash.Comparable(x.hashSeed, s)
-	if _, known := x.seenHashes[hash]; known {
-		return
+	if _, known := x.parents[hash]; !known {
+		x.parents[hash] = parent
+		x.nextLayer = append(x.nextLayer, s)
 	}
-	x.seenHashes[hash] = struct{}{}
-	x.visitedStates = append(x.visitedStates, visitedState{hash, parent})
-	x.nextLayer = append(x.nextLayer, s)
 }
 
 // expandState discovers the states after s, and reports whether s is quiet.
-func (x *exploration[S]) expandState(s S, at int) bool {
+func (x *exploration[S]) expandState(s S, at uint64) bool {
 	quiet := true
 	x.NextSteps(s, func(step Step, to S) {
 		if to == s {
@@ -103,10 +93,10 @@ func (x *exploration[S]) expandState(s S, at int) bool {
 }
 
 // traceTo repeats the steps from the start to a visited state, and describes them.
-func (x *exploration[S]) traceTo(at int) []string {
+func (x *exploration[S]) traceTo(at uint64) []string {
 	var path []uint64
-	for ; at > 0; at = x.visitedStates[at].parentVisit {
-		path = append(path, x.visitedStates[at].stateHash)
+	for ; x.parents[at] != 0; at = x.parents[at] {
+		path = append(path, at)
 	}
 	slices.Reverse(path)
 	s := x.StartState

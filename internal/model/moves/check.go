@@ -4,8 +4,8 @@ import "fmt"
 
 // checkState describes the fault of a bad state, and returns "" for a good one.
 func (c Config) checkState(s State, quiet bool) string {
-	if s.stepViolation != violationNone {
-		return s.stepViolation.String()
+	if s.stepViolation != "" {
+		return s.stepViolation
 	}
 	if c.acceptsCommand(s, 0, FrozenRefusesClients) && c.acceptsCommand(s, 1, FrozenRefusesClients) {
 		return "two groups accept commands for the range"

@@ -42,7 +42,7 @@ func (c Config) rivalSteps(s State, i, at uint8, emit emitFunc) {
 			// that the lease is alive; another group needs a transaction.
 			lock.holder, lock.isQueued, answered.holder = holderLease, false, holderLease
 			if s.answeredState.leases[i] != leaseAlive {
-				s.stepViolation = violationDeadGrant
+				s.stepViolation = "a lease that had ended was granted a lock"
 			}
 		}
 		emit(chosenLeaseStep("M releases {X}, with the range at {G}", i, at), s)
@@ -52,7 +52,7 @@ func (c Config) rivalSteps(s State, i, at uint8, emit emitFunc) {
 			g.tokenCounter++
 			lock.token = g.tokenCounter
 			if g.tokenCounter <= s.answeredState.lastTokenOfX {
-				s.stepViolation = violationTokenOrder
+				s.stepViolation = "a later grant has no greater token"
 			}
 			s.answeredState.lastTokenOfX = g.tokenCounter
 		}

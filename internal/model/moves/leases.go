@@ -93,7 +93,7 @@ func (c Config) endLease(s State, i, at uint8, emit emitFunc) {
 			return
 		}
 		if !s.answeredState.missedWholeTTL {
-			s.stepViolation = violationEarlyEnd
+			s.stepViolation = "a lease ended by time though its client had no whole TTL to renew it"
 		}
 	}
 	isLocal := at == 0 && c.servesLock(s, i, at, EndTouchesActive)

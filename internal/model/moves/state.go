@@ -10,7 +10,8 @@ type State struct {
 	groups        [2]groupState
 	contentBeside contentBeside
 	answeredState answeredState
-	stepViolation stepViolation
+	// stepViolation describes a fault of the last step that the resulting state does not show.
+	stepViolation string
 }
 
 // moveRecord is the record of a move in the system group, with the knowledge of its
@@ -172,20 +173,4 @@ type answeredState struct {
 	leases         [2]leaseState
 	lastTokenOfX   uint8 // the token of the latest grant of X
 	missedWholeTTL bool  // L was not renewed for a full TTL in which this was possible
-}
-
-// stepViolation is a fault of a step that the resulting state does not show.
-type stepViolation uint8
-
-const (
-	violationNone stepViolation = iota
-	violationTokenOrder
-	violationDeadGrant
-	violationEarlyEnd
-)
-
-func (f stepViolation) String() string {
-	return [...]string{"", "a later grant has no greater token",
-		"a lease that had ended was granted a lock",
-		"a lease ended by time though its client had no whole TTL to renew it"}[f]
 }

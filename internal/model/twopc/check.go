@@ -4,8 +4,8 @@ import "fmt"
 
 // checkState describes the fault of a bad state, and returns "" for a good one.
 func (c Config) checkState(s State, quiet bool) string {
-	if s.stepViolation != violationNone {
-		return s.stepViolation.String()
+	if s.stepViolation != "" {
+		return s.stepViolation
 	}
 	for p, l := range s.locks {
 		if wrong := c.checkLock(s, l, s.remoteNamespaces.contains(uint8(p))); wrong != "" {

@@ -17,7 +17,7 @@ func (c Config) rivalSteps(s State, emit func(model.Step, State)) {
 		s.checkTokenGrows(0, l.rivalToken)
 		emit(model.Step{Text: "M acquires at {P} with token {n}", Token: l.rivalToken, Chosen: true}, s)
 	case l.intentOwner > 0 && l.holderToken == 0 && l.answeredToken == 0 && !c.keepsRule(TriesSettle):
-		s.stepViolation = violationWrongRefusal
+		s.stepViolation = "a try said \"lock held\" though it was free"
 		emit(model.Step{Text: "M tries at {P} and is told that the lock is held", Chosen: true}, s)
 	}
 }
@@ -59,7 +59,7 @@ func (c Config) releaseSteps(s State, emit func(model.Step, State)) {
 		}
 		emit(model.Step{Text: "the hold of L at {P} is released", Chosen: true}, s)
 	case l.holderToken == 0 && l.intentOwner > 0 && l.answeredToken > 0 && !c.keepsRule(ReleasesSettle):
-		s.stepViolation = violationWrongRelease
+		s.stepViolation = "a release said \"not holder\" though the holder had been told before"
 		emit(model.Step{Text: "L releases at {P} and is told that it is not the holder", Chosen: true}, s)
 	}
 }
@@ -78,7 +78,7 @@ func (c Config) readSteps(s State, emit func(model.Step, State)) {
 		emit(model.Step{Text: "the read sees the hold"}, s)
 	case l.intentOwner == 0 || s.lockReading.phase == readToldPending || c.answersRashly(s, l):
 		if s.lockReading.wasToldHeld {
-			s.stepViolation = violationWrongRead
+			s.stepViolation = "a read said \"not held\" though the holder had been told before"
 		}
 		s.lockReading = lockReading{}
 		emit(model.Step{Text: "the read says \"not held\""}, s)

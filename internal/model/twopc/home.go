@@ -109,7 +109,7 @@ func (c Config) applyDecide(s *State, t uint8, tokens [2]uint8) {
 	}
 	*r = transactionRecord{phase: phaseCommitted, decidedTokens: tokens, unfinished: c.Locks[t]}
 	if s.leaseState != leaseAlive {
-		s.stepViolation = violationDeadGrant
+		s.stepViolation = "a lease that had ended was granted a lock"
 	}
 	c.Locks[t].forEachNumber(func(p uint8) {
 		s.locks[p].answeredToken = tokens[p]
@@ -121,9 +121,7 @@ func (c Config) applyDecide(s *State, t uint8, tokens [2]uint8) {
 }
 
 func (s *State) sendFinish(t, p uint8) {
-	m := protocolMessage{messageKind: messageFinish, transaction: t, participant: p}
-	m.tokens[p] = s.transactions[t].decidedTokens[p]
-	s.sentMessages.addMessage(m)
+	s.sendToken(messageFinish, t, p, s.transactions[t].decidedTokens[p])
 }
 
 // noteFinishAcked records that a participant has finished a transaction. The last

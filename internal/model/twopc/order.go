@@ -1,6 +1,10 @@
 package twopc
 
-import "lockd/internal/model"
+import (
+	"slices"
+
+	"lockd/internal/model"
+)
 
 // A QueueingModel has transactions that wait for locks of several participants (R17). A
 // transaction walks: it waits for one lock after the other, and keeps the intents that it
@@ -106,22 +110,11 @@ func (q QueueingModel) pivotSteps(w WalkerStates, t uint8, emit func(model.Step,
 // missingLocks returns the participants in order at which the transaction has no intent
 // yet.
 func (w walkingTransaction) missingLocks(order []uint8) []uint8 {
-	var list []uint8
-	for _, p := range order {
-		if !w.lockedAt.contains(p) {
-			list = append(list, p)
-		}
-	}
-	return list
+	return slices.DeleteFunc(slices.Clone(order), w.lockedAt.contains)
 }
 
 func (w WalkerStates) isLockFree(p uint8) bool {
-	for _, other := range w {
-		if other.lockedAt.contains(p) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(w[:], func(other walkingTransaction) bool { return other.lockedAt.contains(p) })
 }
 
 func (w WalkerStates) takeLock(t, p uint8, emit func(model.Step, WalkerStates)) {

@@ -9,7 +9,7 @@ func (c Config) participantSteps(s State, p uint8, emit func(model.Step, State))
 		if s.locks[p].queuedTransactions.contains(t) {
 			to := s
 			if l := &to.locks[p]; l.createIntent(c, t) {
-				to.sendVote(t, p, l.intentToken)
+				to.sendToken(messageVote, t, p, l.intentToken)
 				emit(model.Step{Text: "it is {T}'s turn at {P}: intent with token {n}", Transaction: t, At: p, Token: l.intentToken}, to)
 			}
 		}
@@ -55,8 +55,8 @@ func (l *participantLock) createIntent(c Config, t uint8) bool {
 	return true
 }
 
-func (s *State) sendVote(t, p, token uint8) {
-	m := protocolMessage{messageKind: messageVote, transaction: t, participant: p}
+func (s *State) sendToken(kind messageKind, t, p, token uint8) {
+	m := protocolMessage{messageKind: kind, transaction: t, participant: p}
 	m.tokens[p] = token
 	s.sentMessages.addMessage(m)
 }
@@ -67,9 +67,9 @@ func (c Config) applyPrepare(s *State, t, p uint8) {
 	l := &s.locks[p]
 	switch {
 	case l.holderToken > 0 && !c.keepsRule(HoldersGetIntents):
-		s.sendVote(t, p, l.holderToken)
+		s.sendToken(messageVote, t, p, l.holderToken)
 	case l.intentOwner == t+1 || l.createIntent(c, t):
-		s.sendVote(t, p, l.intentToken)
+		s.sendToken(messageVote, t, p, l.intentToken)
 	case c.WaitsInQueue:
 		l.queuedTransactions = l.queuedTransactions.withNumber(t)
 	}
@@ -96,7 +96,7 @@ func (c Config) applyFinish(s *State, t, p, token uint8) {
 func (s *State) makeHolder(p, token uint8) {
 	l := &s.locks[p]
 	if s.leaseState == leaseAlive && l.answeredToken != token {
-		s.stepViolation = violationUndecidedHold
+		s.stepViolation = "a hold was made that no decision granted"
 	}
 	s.checkTokenGrows(p, token)
 	l.holderToken = token
@@ -104,7 +104,7 @@ func (s *State) makeHolder(p, token uint8) {
 
 func (s *State) checkTokenGrows(p, token uint8) {
 	if token <= s.locks[p].lastHeldToken {
-		s.stepViolation = violationTokenOrder
+		s.stepViolation = "a later grant has no greater token"
 	}
 	s.locks[p].lastHeldToken = token
 }

@@ -92,27 +92,6 @@ type State struct {
 	locks            [2]participantLock
 	lockReading      lockReading
 	sentMessages     messageSet
-	stepViolation    stepViolation
-}
-
-// stepViolation is a fault of a step that the resulting state does not show.
-type stepViolation uint8
-
-const (
-	violationNone stepViolation = iota
-	violationTokenOrder
-	violationUndecidedHold
-	violationDeadGrant
-	violationWrongRead
-	violationWrongRelease
-	violationWrongRefusal
-)
-
-func (f stepViolation) String() string {
-	return [...]string{"", "a later grant has no greater token",
-		"a hold was made that no decision granted",
-		"a lease that had ended was granted a lock",
-		"a read said \"not held\" though the holder had been told before",
-		"a release said \"not holder\" though the holder had been told before",
-		"a try said \"lock held\" though it was free"}[f]
+	// stepViolation describes a fault of the last step that the resulting state does not show.
+	stepViolation string
 }
