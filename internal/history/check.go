@@ -111,9 +111,9 @@ func explainFailure(steps []porcupine.Operation, name HoldRef) error {
 	}
 	slices.SortFunc(left, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
 	v := &Violation{Namespace: name.Namespace, Lock: name.Lock, Rule: "S6"}
-	if g, isGrant := left[0].Input.(grantStep); isGrant && !state.(*lockState).hasRoomFor(g.hold.requestedMode) {
+	if hold := left[0].Input.(modelStep).granted; hold != nil && !state.(*lockState).hasRoomFor(hold.requestedMode) {
 		v.Rule = "S1"
-	} else if isGrant {
+	} else if hold != nil {
 		v.Rule = "S2"
 	}
 	v.Description = fmt.Sprintf("no order of the operations explains the answers: after %d of %d the lock is %s, and these operations do not fit",

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -99,116 +100,96 @@ func (s *lockState) withoutHold(i int) *lockState {
 
 // modelStep is an operation in the model. nextState returns the state after the step, or
 // nil if the step is impossible in s.
-type modelStep interface {
-	nextState(s *lockState) *lockState
-	String() string
+type modelStep struct {
+	text      string
+	granted   *modelHold // nil unless the step is a grant
+	nextState func(s *lockState) *lockState
 }
 
 // grantStep is a grant. previousToken is the token of the previous known grant, because
 // grants happen in the order of their tokens.
-type grantStep struct {
-	hold          modelHold
-	previousToken int64
-}
-
-func (g grantStep) nextState(s *lockState) *lockState {
-	if s.lastKnownGrant != g.previousToken || g.hold.token <= s.tokenFloor || !s.hasRoomFor(g.hold.requestedMode) {
-		return nil
-	}
-	return s.withHold(g.hold)
-}
-
-func (g grantStep) String() string {
-	return fmt.Sprintf("grant %s:%d %s", g.hold.lease, g.hold.token, g.hold.requestedMode.Mode)
+func grantStep(hold modelHold, previousToken int64) modelStep {
+	text := fmt.Sprintf("grant %s:%d %s", hold.lease, hold.token, hold.requestedMode.Mode)
+	return modelStep{text: text, granted: &hold, nextState: func(s *lockState) *lockState {
+		if s.lastKnownGrant != previousToken || hold.token <= s.tokenFloor || !s.hasRoomFor(hold.requestedMode) {
+			return nil
+		}
+		return s.withHold(hold)
+	}}
 }
 
 // endStep ends several holds at the same time. If endsAllHolds is set, no other hold may
 // remain.
-type endStep struct {
-	tokens       []int64
-	endsAllHolds bool
-}
-
-func (e endStep) nextState(s *lockState) *lockState {
-	for _, token := range e.tokens {
-		i := s.indexOfToken(token)
-		if i < 0 {
+func endStep(tokens []int64, endsAllHolds bool) modelStep {
+	return modelStep{text: fmt.Sprint("end ", tokens), nextState: func(s *lockState) *lockState {
+		for _, token := range tokens {
+			i := s.indexOfToken(token)
+			if i < 0 {
+				return nil
+			}
+			s = s.withoutHold(i)
+		}
+		if endsAllHolds && len(s.currentHolds) > 0 {
 			return nil
 		}
-		s = s.withoutHold(i)
-	}
-	if e.endsAllHolds && len(s.currentHolds) > 0 {
-		return nil
-	}
-	return s
+		return s
+	}}
 }
-
-func (e endStep) String() string { return fmt.Sprint("end ", e.tokens) }
 
 // factStep is an answer that is possible only in some states.
-type factStep struct {
-	text   string
-	isTrue func(s *lockState) bool
+func factStep(text string, isTrue func(s *lockState) bool) modelStep {
+	return modelStep{text: text, nextState: func(s *lockState) *lockState {
+		if !isTrue(s) {
+			return nil
+		}
+		return s
+	}}
 }
-
-func (f factStep) nextState(s *lockState) *lockState {
-	if !f.isTrue(s) {
-		return nil
-	}
-	return s
-}
-
-func (f factStep) String() string { return f.text }
 
 // holdExists is shown by an answer that a token is valid.
-func holdExists(token int64) factStep {
-	return factStep{fmt.Sprint("holds ", token), func(s *lockState) bool { return s.indexOfToken(token) >= 0 }}
+func holdExists(token int64) modelStep {
+	return factStep(fmt.Sprint("holds ", token), func(s *lockState) bool { return s.indexOfToken(token) >= 0 })
 }
 
 // leaseHoldsNothing is an answer that a lease does not hold the lock, or not with this
 // token. lease is "" for any, and token 0.
-func leaseHoldsNothing(lease string, token int64) factStep {
-	return factStep{fmt.Sprintf("%s does not hold %d", lease, token), func(s *lockState) bool {
+func leaseHoldsNothing(lease string, token int64) modelStep {
+	return factStep(fmt.Sprintf("%s does not hold %d", lease, token), func(s *lockState) bool {
 		return !slices.ContainsFunc(s.currentHolds, func(h modelHold) bool { return (lease == "" || h.lease == lease) && (token == 0 || h.token == token) })
-	}}
+	})
 }
 
 // refusalStep is an acquire without a wait that was refused because of the holders alone, so
 // the current holds must explain the refusal. A hold of the same lease does not: the lease would
 // get its token again.
-func refusalStep(lease string, requested RequestedMode) factStep {
-	return factStep{fmt.Sprintf("refuse %s %s", lease, requested.Mode), func(s *lockState) bool {
+func refusalStep(lease string, requested RequestedMode) modelStep {
+	return factStep(fmt.Sprintf("refuse %s %s", lease, requested.Mode), func(s *lockState) bool {
 		isVague := slices.ContainsFunc(s.currentHolds, func(h modelHold) bool { return h.requestedMode.Mode == "" })
 		holdsIt := slices.ContainsFunc(s.currentHolds, func(h modelHold) bool { return lease != "" && h.lease == lease && h.requestedMode == requested })
 		return (isVague || !s.hasRoomFor(requested)) && !holdsIt
-	}}
+	})
 }
 
 // readStep is an answer with all holders. lastToken may be greater than the last grant,
 // because a lock that was forgotten can return with a greater one, but never smaller.
-type readStep struct {
-	holders   []Holder // in order of token
-	lastToken int64    // 0: not in the answer
-}
-
-func (r readStep) nextState(s *lockState) *lockState {
-	same := slices.EqualFunc(r.holders, s.currentHolds, func(h Holder, held modelHold) bool {
-		return h.Token == held.token && h.Lease == held.lease && (held.requestedMode.Mode == "" ||
-			h.Mode == held.requestedMode.Mode && (h.Mode != ModePermit || h.Permits == held.requestedMode.Permits))
-	})
-	if !same || (r.lastToken != 0 && r.lastToken < s.tokenFloor) {
-		return nil
-	}
-	if r.lastToken <= s.tokenFloor {
-		return s
-	}
-	next := *s
-	next.tokenFloor = r.lastToken
-	return &next
-}
-
-func (r readStep) String() string {
-	return fmt.Sprintf("read %v last %d", r.holders, r.lastToken)
+// It is 0 if the answer has none.
+func readStep(holders []Holder, lastToken int64) modelStep {
+	holders = slices.SortedFunc(slices.Values(holders), func(a, b Holder) int { return cmp.Compare(a.Token, b.Token) })
+	return modelStep{text: fmt.Sprintf("read %v last %d", holders, lastToken), nextState: func(s *lockState) *lockState {
+		same := slices.EqualFunc(holders, s.currentHolds, func(h Holder, held modelHold) bool {
+			return h.Token == held.token && h.Lease == held.lease && (held.requestedMode.Mode == "" ||
+				h.Mode == held.requestedMode.Mode && (h.Mode != ModePermit || h.Permits == held.requestedMode.Permits))
+		})
+		if !same || (lastToken != 0 && lastToken < s.tokenFloor) {
+			return nil
+		}
+		if lastToken <= s.tokenFloor {
+			return s
+		}
+		next := *s
+		next.tokenFloor = lastToken
+		return &next
+	}}
 }
 
 // lockModel is the model of one lock for porcupine.
@@ -220,7 +201,7 @@ var lockModel = porcupine.Model{
 	},
 	Equal:             func(a, b any) bool { return a.(*lockState).isEqualTo(b.(*lockState)) },
 	Hash:              func(state any) uint64 { return state.(*lockState).hashValue() },
-	DescribeOperation: func(input, _ any) string { return input.(modelStep).String() },
+	DescribeOperation: func(input, _ any) string { return input.(modelStep).text },
 	DescribeState:     func(state any) string { return state.(*lockState).String() },
 	DescribeOperationMetadata: func(metadata any) string {
 		var lines []string

@@ -1,7 +1,6 @@
 package history
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/anishathalye/porcupine"
@@ -18,7 +17,7 @@ func (f *lockHistory) buildSearch() {
 	for _, op := range f.lockOperations {
 		if op.Kind == KindList && op.Outcome == OutcomeDone {
 			f.covered["lists"]++
-			f.addStep(newReadStep(holdersInList(op, f.lock), 0), op.CalledAt, op.ReturnedAt, op)
+			f.addStep(readStep(holdersInList(op, f.lock), 0), op.CalledAt, op.ReturnedAt, op)
 		}
 		if op.Namespace != f.namespace || op.Lock != f.lock {
 			continue
@@ -37,7 +36,7 @@ func (f *lockHistory) buildSearch() {
 			f.addStep(leaseHoldsNothing("", op.Token), op.CalledAt, op.ReturnedAt, op)
 		case op.Kind == KindRead && op.Outcome == OutcomeDone && !op.IsStale:
 			f.covered["reads"]++
-			f.addStep(newReadStep(op.Answer.Holders, op.Answer.LastToken), op.CalledAt, op.ReturnedAt, op)
+			f.addStep(readStep(op.Answer.Holders, op.Answer.LastToken), op.CalledAt, op.ReturnedAt, op)
 		case op.Kind == KindVerify && op.Outcome == OutcomeDone:
 			f.covered["reads"]++
 			f.addVerify(op)
@@ -55,11 +54,6 @@ func tokenNamed(op Operation) int64 {
 	return 0 // the lease has ended, so it holds no token at all
 }
 
-func newReadStep(holders []Holder, last int64) readStep {
-	sorted := slices.SortedFunc(slices.Values(holders), func(a, b Holder) int { return cmp.Compare(a.Token, b.Token) })
-	return readStep{sorted, last}
-}
-
 func (f *lockHistory) addStep(st modelStep, call, ret int64, ops ...Operation) {
 	f.modelSteps = append(f.modelSteps, porcupine.Operation{
 		ClientId: ops[0].Client, Input: st, Call: call, Return: ret, Metadata: ops,
@@ -68,7 +62,7 @@ func (f *lockHistory) addStep(st modelStep, call, ret int64, ops ...Operation) {
 
 func (f *lockHistory) addGrantSteps(g *knownGrant, previous int64) {
 	f.covered["grants"]++
-	f.addStep(grantStep{modelHold{g.token, g.lease, g.requestedMode}, previous}, g.earliestAt, g.latestAt, g.possibleAcquires...)
+	f.addStep(grantStep(modelHold{g.token, g.lease, g.requestedMode}, previous), g.earliestAt, g.latestAt, g.possibleAcquires...)
 	if len(g.possibleAcquires) > 1 {
 		// One acquire made the grant, the others only returned its token.
 		for _, c := range g.possibleAcquires {
@@ -91,19 +85,19 @@ func (f *lockHistory) addGrantSteps(g *knownGrant, previous int64) {
 	if len(ops) == 0 { // the lease expired
 		ops = g.possibleAcquires
 	}
-	f.addStep(endStep{tokens: []int64{g.token}}, g.holdEnd.earliestAt, g.holdEnd.latestAt, ops...)
+	f.addStep(endStep([]int64{g.token}, false), g.holdEnd.earliestAt, g.holdEnd.latestAt, ops...)
 }
 
 func (f *lockHistory) addForceRelease(op Operation) {
-	e := endStep{endsAllHolds: op.Token == 0}
+	var tokens []int64
 	ret := op.ReturnedAt
 	for _, ended := range op.Answer.EndedHolds {
-		e.tokens = append(e.tokens, ended.Token)
+		tokens = append(tokens, ended.Token)
 		if g := f.grantsByToken[ended.Token]; g != nil && g.holdEnd != nil {
 			ret = min(ret, g.holdEnd.latestAt)
 		}
 	}
-	f.addStep(e, f.earliestCall(op), ret, op)
+	f.addStep(endStep(tokens, op.Token == 0), f.earliestCall(op), ret, op)
 }
 
 func (f *lockHistory) addVerify(op Operation) {
