@@ -121,6 +121,10 @@ func (c *simulatedClient) sendRequest(at int, wait, disconnectAfter time.Duratio
 		default:
 			boot = n.bootID
 			s.scheduleEvent(n, 0, func() {
+				if n.clusterCore.Topology() == nil { // package httpapi passes no request on before that
+					answer(toRequestOutcome(nil, routing.ErrNoCluster))
+					return
+				}
 				onDisconnect = start(n, func(o requestOutcome) {
 					if isLost {
 						s.eventCounts["answers lost"]++
@@ -282,10 +286,6 @@ func (c *simulatedClient) renewLease(at int, id lease.ID) requestOutcome {
 func (n *simulatedNode) renewLease(id lease.ID, answer func(requestOutcome)) {
 	received := n.sim.now // a paused process receives the request when it resumes
 	topology := n.clusterCore.Topology()
-	if topology == nil {
-		answer(toRequestOutcome(nil, routing.ErrNoCluster))
-		return
-	}
 	out := routing.NewKeepaliveResults([]lease.ID{id})
 	e := n.clusterCore.NewRequestByHash(id.HomeHash(), routing.SplitByGroup(topology.Ring, out)[0])
 	n.runClientRequest(e, nil, answer, func() {
@@ -327,9 +327,6 @@ func (c *simulatedClient) readLock(at int, read api.LockRead) requestOutcome {
 // readStaleLock reads a lock in the node's own replica. It returns false if there is none.
 func (n *simulatedNode) readStaleLock(read api.LockRead, answer func(requestOutcome)) bool {
 	topology := n.clusterCore.Topology()
-	if topology == nil {
-		return false
-	}
 	g := n.hostedGroups[topology.Ring.GroupForHash(lease.HashNamespace(read.Namespace))]
 	if g == nil {
 		return false
@@ -356,10 +353,6 @@ func toReadOutcome(err error, locks ...*leasepb.LockView) requestOutcome {
 // listLocks lists the locks of a namespace that are held.
 func (c *simulatedClient) listLocks(at int, namespace string) requestOutcome {
 	return c.sendRequest(at, 0, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
-		if n.clusterCore.Topology() == nil {
-			answer(toRequestOutcome(nil, routing.ErrNoCluster))
-			return nil
-		}
 		query := &routing.QueryRequest{Query: &shardpb.LocksQuery{Namespace: namespace, HeldOnly: true, Limit: 1000}}
 		e := n.clusterCore.NewRequestByHash(lease.HashNamespace(namespace), query)
 		return n.runClientRequest(e, nil, answer, func() {
@@ -372,10 +365,6 @@ func (c *simulatedClient) listLocks(at int, namespace string) requestOutcome {
 // listNamespaces reads one page of the namespaces of all groups.
 func (c *simulatedClient) listNamespaces(at int, after string, limit int) requestOutcome {
 	return c.sendRequest(at, 0, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
-		if n.clusterCore.Topology() == nil {
-			answer(toRequestOutcome(nil, routing.ErrNoCluster))
-			return nil
-		}
 		requests, scans := n.clusterCore.NewNamespaceScans(&shardpb.NamespacesQuery{After: after, Limit: int64(limit)})
 		open := len(requests)
 		var cancels []func()

@@ -86,7 +86,7 @@ func (c *simulatedClient) usePacedLock() {
 func (c *simulatedClient) listAndCheckNamespaces() {
 	s := c.sim
 	held, moved := s.reference.exclusiveHolds(), s.reference.lastMoveStepAt
-	limit, complete := 1+s.rng.IntN(3), true
+	limit := 1 + s.rng.IntN(3)
 	var listed []string
 	for after, more := "", true; more; more = after != "" {
 		at := c.randomNodeIndex() // the number of nodes may have changed since the last page
@@ -100,9 +100,6 @@ func (c *simulatedClient) listAndCheckNamespaces() {
 		if listed[i-1] >= listed[i] {
 			s.reportViolation("a list is not sorted: namespace %s comes after %s", listed[i], listed[i-1])
 		}
-	}
-	if !complete {
-		return
 	}
 	still := s.reference.exclusiveHolds()
 	for h := range held {

@@ -317,10 +317,7 @@ func (s *Sim) endAllFaults() {
 		if n.load.isPaused {
 			n.resumeProcess()
 		}
-		if n.bootID == 0 {
-			n.disk.clearFaults()
-			n.startProcess()
-		}
+		n.startProcess()
 	}
 }
 

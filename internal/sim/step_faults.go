@@ -50,7 +50,7 @@ var stepFaults = []stepFault{
 	{name: "pause", action: (*Sim).pauseForRandomTime},
 	{name: "cut off", action: (*Sim).cutOff},
 	{name: "transfer", action: func(s *Sim, n *simulatedNode) {
-		if n.bootID != 0 && !n.load.isPaused && len(n.groupIDs()) > 0 {
+		if n.bootID != 0 && !n.load.isPaused {
 			for _, id := range n.groupIDs() {
 				n.transferLeader(id, s.randomNode().id)
 			}
