@@ -96,7 +96,7 @@ func (c *Certificates) use(files [][]byte) error {
 	if !next.authorities.AppendCertsFromPEM(files[2]) {
 		return fmt.Errorf("%s has no certificate", c.cfg.AuthorityFile)
 	}
-	intermediates, err := parseIntermediates(own.Certificate)
+	intermediates, err := x509.ParseCertificates(slices.Concat(own.Certificate[1:]...))
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.cfg.CertificateFile, err)
 	}
@@ -113,27 +113,19 @@ func (c *Certificates) use(files [][]byte) error {
 	return nil
 }
 
-// parseIntermediates returns the certificates behind the first one of a chain.
-func parseIntermediates(chain [][]byte) (certs []*x509.Certificate, err error) {
-	for _, raw := range chain[1:] {
-		cert, err := x509.ParseCertificate(raw)
-		if err != nil {
-			return nil, err
-		}
-		certs = append(certs, cert)
-	}
-	return certs, nil
-}
-
 // verify returns an error unless an authority of the set has signed a certificate for a
 // use at a time.
 func (s *certificateSet) verify(cert *x509.Certificate, intermediates []*x509.Certificate, use x509.ExtKeyUsage, at time.Time) error {
+	_, err := cert.Verify(x509.VerifyOptions{Roots: s.authorities, Intermediates: poolOf(intermediates), KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: at})
+	return err
+}
+
+func poolOf(certificates []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
-	for _, c := range intermediates {
+	for _, c := range certificates {
 		pool.AddCert(c)
 	}
-	_, err := cert.Verify(x509.VerifyOptions{Roots: s.authorities, Intermediates: pool, KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: at})
-	return err
+	return pool
 }
 
 // replaceCurrent makes new connections use a set. It closes connections of processes that
@@ -207,7 +199,9 @@ func (c *Certificates) clientConfig(name string, raftID uint64) *tls.Config {
 			leaf, intermediates := state.PeerCertificates[0], state.PeerCertificates[1:]
 			trusted := s
 			if c.pinnedAuthority != nil {
-				trusted = pinnedSet(intermediates, *c.pinnedAuthority)
+				// The server has sent the authority with that key. No other one is trusted.
+				isOther := func(sent *x509.Certificate) bool { return pki.HashKey(sent) != *c.pinnedAuthority }
+				trusted = &certificateSet{authorities: poolOf(slices.DeleteFunc(slices.Clone(intermediates), isOther))}
 			}
 			if trusted == nil {
 				return errNoOwnCertificate
@@ -230,17 +224,6 @@ func (c *Certificates) clientConfig(name string, raftID uint64) *tls.Config {
 	return config
 }
 
-// pinnedSet trusts only the authority with a key, which the server has sent.
-func pinnedSet(sent []*x509.Certificate, authority pki.KeyHash) *certificateSet {
-	s := &certificateSet{authorities: x509.NewCertPool()}
-	for _, c := range sent {
-		if pki.HashKey(c) == authority {
-			s.authorities.AddCert(c)
-		}
-	}
-	return s
-}
-
 // NewIssuedCertificates returns the certificates of a node whose cluster has its own authority,
 // or can get one. At first it has no certificate, and connections are not encrypted.
 func NewIssuedCertificates() *Certificates { return &Certificates{isIssued: true} }
@@ -248,11 +231,7 @@ func NewIssuedCertificates() *Certificates { return &Certificates{isIssued: true
 // Use makes new connections use a certificate that the cluster's authority has issued. It
 // closes the connections of processes whose authority is not trusted any more.
 func (c *Certificates) Use(own tls.Certificate, authorities []*x509.Certificate) {
-	next := &certificateSet{own: own, authorities: x509.NewCertPool()}
-	for _, a := range authorities {
-		next.authorities.AddCert(a)
-	}
-	c.replaceCurrent(next)
+	c.replaceCurrent(&certificateSet{own: own, authorities: poolOf(authorities)})
 }
 
 // RequireTLS ends all connections without encryption, and refuses new ones for good.

@@ -24,11 +24,6 @@ func clientCredentials(c *Certificates, name string, raftID uint64) credentials.
 	return credentials.NewTLS(c.clientConfig(name, raftID))
 }
 
-// serverCredentials returns the credentials for the connections that other nodes open.
-func serverCredentials(c *Certificates, refusals *refusalLog) credentials.TransportCredentials {
-	return &inboundCredentials{TransportCredentials: credentials.NewTLS(c.serverConfig()), certificates: c, refusals: refusals}
-}
-
 // inboundCredentials accepts connections with TLS and, as long as the certificates do not
 // require it, without. It reports failed handshakes, which gRPC drops silently.
 type inboundCredentials struct {
@@ -45,7 +40,7 @@ func (c *inboundCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentia
 		c.refusals.recordRefusal(conn.RemoteAddr(), err)
 		return nil, nil, err
 	}
-	c.certificates.inbound.add(inbound)
+	c.certificates.inbound.open.Store(inbound, nil)
 	// The certificates can have changed during the handshake.
 	if s := c.certificates.current.Load(); !c.certificates.accepts(s, inbound) {
 		secured.Close()
@@ -96,7 +91,6 @@ type refusalLog struct {
 	log          zerolog.Logger
 	onRefusal    func(from string, reason error) // may be nil
 	refusedCount atomic.Uint64
-	lastLoggedAt atomic.Int64 // Unix time in nanoseconds
 }
 
 func (l *refusalLog) recordRefusal(from net.Addr, reason error) {
@@ -104,18 +98,13 @@ func (l *refusalLog) recordRefusal(from net.Addr, reason error) {
 	if l.onRefusal != nil {
 		l.onRefusal(from.String(), reason)
 	}
-	last, now := l.lastLoggedAt.Load(), time.Now().UnixNano()
-	if now-last < int64(refusalLogInterval) || !l.lastLoggedAt.CompareAndSwap(last, now) {
-		return
-	}
 	l.log.Warn().Stringer("from", from).Err(reason).Uint64("refused", total).Msg("refused a process at the peer address")
 }
 
 // inboundConnections are the connections that other processes have opened. Its methods may be
 // called from any goroutine.
 type inboundConnections struct {
-	mu   sync.Mutex
-	open map[*inboundConnection]struct{}
+	open sync.Map // the keys are of type *inboundConnection
 }
 
 // inboundConnection is a connection that another process has opened.
@@ -151,32 +140,17 @@ func (c *inboundConnection) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// add registers a connection after its handshake.
-func (all *inboundConnections) add(c *inboundConnection) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.open == nil {
-		all.open = make(map[*inboundConnection]struct{})
-	}
-	all.open[c] = struct{}{}
-}
-
 // Close implements net.Conn.
 func (c *inboundConnection) Close() error {
-	c.all.mu.Lock()
-	delete(c.all.open, c)
-	c.all.mu.Unlock()
+	c.all.open.Delete(c)
 	return c.Conn.Close()
 }
 
 // closeIf closes the connections for which a condition holds.
 func (all *inboundConnections) closeIf(condition func(*inboundConnection) bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for c := range all.open {
-		if condition(c) {
-			delete(all.open, c)
-			c.Conn.Close()
+	for key := range all.open.Range {
+		if c := key.(*inboundConnection); condition(c) {
+			c.Close()
 		}
 	}
 }

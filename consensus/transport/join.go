@@ -35,9 +35,6 @@ func SendJoinRequest(ctx context.Context, dialer func(ctx context.Context, addr 
 	if len(payload) > maxJoinBytes {
 		return nil, ErrTooLarge
 	}
-	if dialer == nil {
-		dialer = dialTCP
-	}
 	cc, err := newClientConn(dialer, addr, clientCredentials(certificates, "", 0))
 	if err != nil {
 		return nil, fmt.Errorf("join through %s: %w: %w", addr, ErrUnreachable, err)
@@ -61,11 +58,9 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, plainError(err))
 	}
-	f := &outgoingFrame{frameBuffer: framePool.Get(len(payload))}
-	*f.frameBuffer = append(*f.frameBuffer, payload...)
 	// If the server has ended the stream, SendMsg returns io.EOF, and only RecvMsg
 	// returns the cause.
-	if err := stream.SendMsg(f); err != nil && err != io.EOF {
+	if err := sendFrame(stream, payload); err != nil && err != io.EOF {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, plainError(err))
 	}
 	var in incomingFrame
@@ -108,9 +103,7 @@ func (t *Transport) serveJoin(_ any, stream grpc.ServerStream) error {
 	case err == nil && len(answer) > maxJoinBytes:
 		return status.Error(codes.Internal, "the answer is too large to send")
 	case err == nil:
-		f := &outgoingFrame{frameBuffer: framePool.Get(len(answer))}
-		*f.frameBuffer = append(*f.frameBuffer, answer...)
-		return stream.SendMsg(f)
+		return sendFrame(stream, answer)
 	case errors.Is(err, ErrUnreachable):
 		return status.Error(codes.Aborted, err.Error())
 	case errors.Is(err, ErrLinkLost) || stream.Context().Err() != nil:

@@ -229,11 +229,8 @@ func TestRemovedPeerIsCutOffBothWays(t *testing.T) {
 		}
 		nodes[1].Close()
 		waitFor(t, "its streams to end", func() bool {
-			v := &nodes[0].cfg.Certificates.inbound
-			v.mu.Lock()
-			defer v.mu.Unlock()
-			for c := range v.open {
-				if c.node.Load() == 2 {
+			for c := range nodes[0].cfg.Certificates.inbound.open.Range {
+				if c.(*inboundConnection).node.Load() == 2 {
 					return false
 				}
 			}

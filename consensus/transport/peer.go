@@ -38,7 +38,7 @@ func newPeer(t *Transport, node uint64, addr string) *peer {
 		transport:   t,
 		node:        node,
 		addr:        addr,
-		log:         t.log.With().Uint64("peer", node).Str("addr", addr).Logger(),
+		log:         t.cfg.Logger.With().Uint64("peer", node).Str("addr", addr).Logger(),
 		retrySignal: make(chan struct{}, 1),
 	}
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
@@ -78,26 +78,13 @@ func (p *peer) keepConnected() {
 		if refused := (*RefusedError)(nil); errors.As(err, &refused) {
 			p.transport.handler.RefusedByPeer(p.node, refused.Reason)
 		}
-		if p.waitBeforeRetry(pause) {
+		select {
+		case <-time.After(pause - rand.N(pause/2)):
 			pause = min(2*pause, maxReconnectPause)
-		} else {
+		case <-p.retrySignal:
 			pause = minReconnectPause
+		case <-p.ctx.Done():
 		}
-	}
-}
-
-// waitBeforeRetry waits for the pause, shortened at random by up to a half. It returns
-// false if notePeerAlive has ended the pause early.
-func (p *peer) waitBeforeRetry(pause time.Duration) (full bool) {
-	timer := time.NewTimer(pause - rand.N(pause/2))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-p.retrySignal:
-		return false
-	case <-p.ctx.Done():
-		return true
 	}
 }
 
@@ -164,6 +151,9 @@ type clientConn struct {
 }
 
 func newClientConn(dialer func(ctx context.Context, addr string) (net.Conn, error), addr string, creds credentials.TransportCredentials) (*clientConn, error) {
+	if dialer == nil {
+		dialer = dialTCP
+	}
 	open, closeSockets := context.WithCancel(context.Background())
 	cc, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithTransportCredentials(creds),

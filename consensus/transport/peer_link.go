@@ -40,10 +40,8 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 	}
 	ctx, cancel := context.WithCancelCause(p.ctx)
 	context.AfterFunc(ctx, cc.close)
-	defer func() {
-		cancel(nil)
-		cc.close()
-	}()
+	defer cc.close()
+	defer cancel(nil)
 	handshake := time.AfterFunc(handshakeTimeout, func() { cancel(errSilent) })
 	requests, other, err := p.openStream(ctx, cc, methodRequests)
 	if err != nil {
@@ -97,12 +95,16 @@ func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
 	var h Hello
 	// If the server has ended the stream, SendMsg returns io.EOF, and only RecvMsg
 	// returns the cause.
-	if err := sendHello(stream, p.transport.helloForNode(p.node)); err != nil && err != io.EOF {
+	if err := sendFrame(stream, appendHello(nil, p.transport.helloForNode(p.node))); err != nil && err != io.EOF {
 		return h, err
 	}
-	h, err := receiveHello(stream)
+	var in incomingFrame
+	err := stream.RecvMsg(&in)
 	if status.Code(err) == codes.FailedPrecondition {
 		return h, &RefusedError{Reason: status.Convert(err).Message()}
+	}
+	if err == nil {
+		h, err = parseHello(in.data)
 	}
 	if err == nil {
 		err = p.transport.identityOfPeer(stream.Context()).CheckNode(h.Name, h.Node)
@@ -127,16 +129,16 @@ func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
 // sendRefusal sends the peer the reason of the refusal, and waits until the peer ends the
 // stream.
 func sendRefusal(stream grpc.ClientStream, reason error) {
-	f := &outgoingFrame{frameBuffer: framePool.Get(newFrameBytes)}
-	*f.frameBuffer = appendRecord(*f.frameBuffer, streamRecord{kind: kindRefuse, payload: []byte(reason.Error())})
-	err := stream.SendMsg(f)
+	err := sendFrame(stream, appendRecord(nil, streamRecord{kind: kindRefuse, payload: []byte(reason.Error())}))
 	for err == nil {
 		err = stream.RecvMsg(&incomingFrame{})
 	}
 }
 
 // sendPing sends a ping. Its id is the time since the start of the link.
-func (l *peerLink) sendPing() { l.pendingCalls.queuePing(uint64(time.Since(l.startedAt))) }
+func (l *peerLink) sendPing() {
+	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt))})
+}
 
 // handlePong reports the answer to a ping to the handler.
 func (l *peerLink) handlePong(by Hello, pong streamRecord) {

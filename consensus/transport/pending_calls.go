@@ -60,11 +60,6 @@ func (c *pendingCalls) cancelCall(id uint64) {
 	}
 }
 
-// queuePing queues a ping. The pong has the same id.
-func (c *pendingCalls) queuePing(id uint64) {
-	c.enqueueRecord(streamRecord{kind: kindPing, id: id})
-}
-
 // handleReplies ends the calls that are answered in a frame. Answers to abandoned calls
 // are ignored.
 func (c *pendingCalls) handleReplies(frame []byte) error {

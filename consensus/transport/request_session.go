@@ -130,7 +130,7 @@ func (r *incomingRequest) sendReply(payload []byte) {
 		return
 	}
 	if maxRecordHeaderBytes+len(payload) > maxRecordBytes {
-		s.transport.log.Error().Uint64("peer", s.clientHello.Node).Int("bytes", len(payload)).Msg("answer too large to send")
+		s.transport.cfg.Logger.Error().Uint64("peer", s.clientHello.Node).Int("bytes", len(payload)).Msg("answer too large to send")
 		s.queueReply(streamRecord{kind: kindLostReply, id: r.id})
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -38,7 +39,7 @@ func newGRPCServer(t *Transport) *grpc.Server {
 		grpc.StaticConnWindowSize(connWindowBytes),
 		grpc.ReadBufferSize(socketBufferBytes),
 		grpc.WriteBufferSize(socketBufferBytes),
-		grpc.Creds(serverCredentials(t.cfg.Certificates, t.refusals)),
+		grpc.Creds(&inboundCredentials{credentials.NewTLS(t.cfg.Certificates.serverConfig()), t.cfg.Certificates, t.refusals}),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
@@ -90,12 +91,10 @@ func (t *Transport) receiveClientHello(stream grpc.ServerStream) (Hello, error) 
 	}
 	h, err := parseHello(frame)
 	if err != nil {
-		t.refusals.recordRefusal(addressOf(stream), err)
-		return Hello{}, status.Error(codes.InvalidArgument, err.Error())
+		return Hello{}, t.refuse(stream, codes.InvalidArgument, err)
 	}
 	if err := t.identityOfPeer(stream.Context()).CheckNode(h.Name, h.Node); err != nil {
-		t.refusals.recordRefusal(addressOf(stream), err)
-		return Hello{}, status.Error(codes.Unauthenticated, err.Error())
+		return Hello{}, t.refuse(stream, codes.Unauthenticated, err)
 	}
 	return h, nil
 }
@@ -106,14 +105,11 @@ func (t *Transport) receiveFirstFrame(stream grpc.ServerStream) ([]byte, error) 
 	var in incomingFrame
 	received := make(chan error, 1)
 	t.wg.Go(func() { received <- stream.RecvMsg(&in) }) // ends when the handler of the stream returns
-	timeout := time.NewTimer(handshakeTimeout)
-	defer timeout.Stop()
 	select {
 	case err := <-received:
 		return in.data, err
-	case <-timeout.C:
-		t.refusals.recordRefusal(addressOf(stream), errNoFirstFrame)
-		return nil, status.Error(codes.Aborted, errNoFirstFrame.Error())
+	case <-time.After(handshakeTimeout):
+		return nil, t.refuse(stream, codes.Aborted, errNoFirstFrame)
 	}
 }
 
@@ -125,13 +121,12 @@ func (t *Transport) answerHello(stream grpc.ServerStream, h Hello) error {
 	case errors.Is(err, ErrNotKnownYet):
 		return status.Error(codes.Aborted, err.Error())
 	case err != nil:
-		t.refusals.recordRefusal(addressOf(stream), err)
-		return status.Error(codes.FailedPrecondition, err.Error())
+		return t.refuse(stream, codes.FailedPrecondition, err)
 	}
 	if keeper, ok := t.cfg.Listener.(ConnectionKeeper); ok {
 		keeper.KeepConnection(addressOf(stream))
 	}
-	return sendHello(stream, t.helloForNode(h.Node))
+	return sendFrame(stream, appendHello(nil, t.helloForNode(h.Node)))
 }
 
 // serveMessages passes received raft messages to the handler until the stream ends.
@@ -143,8 +138,7 @@ func (t *Transport) serveMessages(stream grpc.ServerStream, from Hello) error {
 		}
 		msgs, commit, err := decodeMessages(in.data)
 		if err != nil {
-			t.refusals.recordRefusal(addressOf(stream), err)
-			return status.Error(codes.InvalidArgument, err.Error())
+			return t.refuse(stream, codes.InvalidArgument, err)
 		}
 		if commit > 0 {
 			t.handler.PeerSynced(from, commit)
@@ -153,18 +147,11 @@ func (t *Transport) serveMessages(stream grpc.ServerStream, from Hello) error {
 	}
 }
 
-func sendHello(stream interface{ SendMsg(any) error }, h Hello) error {
-	f := &outgoingFrame{frameBuffer: framePool.Get(newFrameBytes)}
-	*f.frameBuffer = appendHello(*f.frameBuffer, h)
-	return stream.SendMsg(f)
-}
-
-func receiveHello(stream interface{ RecvMsg(any) error }) (Hello, error) {
-	var in incomingFrame
-	if err := stream.RecvMsg(&in); err != nil {
-		return Hello{}, err
-	}
-	return parseHello(in.data)
+// sendFrame sends a copy of data as one frame.
+func sendFrame(stream interface{ SendMsg(any) error }, data []byte) error {
+	buffer := framePool.Get(len(data))
+	*buffer = append(*buffer, data...)
+	return stream.SendMsg(&outgoingFrame{frameBuffer: buffer})
 }
 
 // parseHello decodes a Hello, and refuses one without the ids of its sender.
@@ -174,6 +161,12 @@ func parseHello(frame []byte) (Hello, error) {
 		err = errors.New("transport: hello without ids")
 	}
 	return h, err
+}
+
+// refuse records a refusal, and returns the error that ends the stream.
+func (t *Transport) refuse(stream grpc.ServerStream, code codes.Code, reason error) error {
+	t.refusals.recordRefusal(addressOf(stream), reason)
+	return status.Error(code, reason.Error())
 }
 
 // addressOf returns the address from which a client has opened a stream.

@@ -17,24 +17,14 @@ var errStalled = errors.New("transfer stalled")
 // sendSnapshot sends a snapshot over its own connection, and waits until it is durable at
 // the receiver.
 func (p *peer) sendSnapshot(h SnapshotHeader, r io.Reader) error {
-	err := p.trySnapshot(h, r)
-	if err != nil {
-		return fmt.Errorf("snapshot of group %d to node %d: %w", h.Group, p.node, err)
-	}
-	return nil
-}
-
-func (p *peer) trySnapshot(h SnapshotHeader, r io.Reader) error {
 	cc, err := p.newClientConn()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(p.ctx)
 	context.AfterFunc(ctx, cc.close)
-	defer func() {
-		cancel(nil)
-		cc.close()
-	}()
+	defer cc.close()
+	defer cancel(nil)
 	stall := time.AfterFunc(handshakeTimeout, func() { cancel(errStalled) })
 	defer stall.Stop()
 	stream, _, err := p.openStream(ctx, cc, methodSnapshots)

@@ -20,6 +20,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -33,7 +34,6 @@ import (
 type Transport struct {
 	cfg               Config
 	handler           Handler
-	log               zerolog.Logger
 	grpcServer        *grpc.Server
 	connectionCounter *connectionCounter
 	joinSlots         chan struct{} // limits concurrent join requests
@@ -52,17 +52,13 @@ type Transport struct {
 
 // New returns a Transport that neither accepts nor opens connections before Start.
 func New(cfg Config, h Handler) *Transport {
-	if cfg.Dialer == nil {
-		cfg.Dialer = dialTCP
-	}
 	cfg.Certificates = cmp.Or(cfg.Certificates, NewIssuedCertificates())
 	t := &Transport{
 		cfg:               cfg,
 		handler:           h,
-		log:               cfg.Logger,
 		connectionCounter: &connectionCounter{handler: h, streamsByBoot: make(map[uint64]int)},
 		joinSlots:         make(chan struct{}, maxConcurrentJoins),
-		refusals:          &refusalLog{log: cfg.Logger, onRefusal: cfg.OnRefusal},
+		refusals:          &refusalLog{log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: refusalLogInterval}), onRefusal: cfg.OnRefusal},
 		localHello:        cfg.LocalHello,
 		peers:             make(map[uint64]*peer),
 	}
@@ -90,7 +86,7 @@ func (t *Transport) Start() {
 
 func (t *Transport) acceptConnections() {
 	if err := t.grpcServer.Serve(t.cfg.Listener); err != nil && t.ctx.Err() == nil {
-		t.log.Error().Err(err).Msg("peer listener failed")
+		t.cfg.Logger.Error().Err(err).Msg("peer listener failed")
 	}
 }
 
@@ -225,9 +221,11 @@ func (t *Transport) SendSnapshot(to uint64, h SnapshotHeader, r io.Reader, done 
 	t.runLater(func() {
 		if p == nil || t.ctx.Err() != nil {
 			done(ErrUnreachable)
-			return
+		} else if err := p.sendSnapshot(h, r); err != nil {
+			done(fmt.Errorf("snapshot of group %d to node %d: %w", h.Group, to, err))
+		} else {
+			done(nil)
 		}
-		done(p.sendSnapshot(h, r))
 	})
 }
 

@@ -34,7 +34,7 @@ const (
 	kindReply     recordKind = 3 // server: the reply to id
 	kindLostReply recordKind = 4 // server: the reply to id exists, but cannot be sent
 	kindPing      recordKind = 5 // client: answer with a kindPong of the same id
-	kindPong      recordKind = 6 // server: the payload is Handler.LastSyncedCommit as a uvarint; lockd v0.1.0 sends none
+	kindPong      recordKind = 6 // server: the payload is Handler.LastSyncedCommit as a uvarint
 	kindRefuse    recordKind = 7 // client: the first and only record; the payload is the reason
 )
 
@@ -86,8 +86,7 @@ func appendMessage(b []byte, group uint64, m *raftpb.Message, size int) ([]byte,
 	return b, nil
 }
 
-// commitGroup marks a record with the number of a commit. No group has this id, so lockd
-// v0.1.0 ignores the record.
+// commitGroup marks a record with the number of a commit. No group has this id.
 const commitGroup = math.MaxUint64
 
 // commitField is the protobuf tag of the field Index in raftpb.Message.
@@ -182,14 +181,9 @@ func appendSnapshotHeader(b []byte, h SnapshotHeader) ([]byte, error) {
 
 func decodeSnapshotHeader(b []byte) (SnapshotHeader, error) {
 	var h SnapshotHeader
-	var body []byte
-	var ok bool
-	for _, n := range [...]*uint64{&h.SizeBytes, &h.Checksum, &h.Group} {
-		if *n, b, ok = cutUvarint(b); !ok {
-			return SnapshotHeader{}, errBadFrame
-		}
-	}
-	if body, _, ok = cutBytes(b); !ok {
+	b, hasNumbers := cutNumbers(b, &h.SizeBytes, &h.Checksum, &h.Group)
+	body, _, hasBody := cutBytes(b)
+	if !hasNumbers || !hasBody {
 		return SnapshotHeader{}, errBadFrame
 	}
 	if err := checkMessageSize(body); err != nil {
@@ -208,6 +202,16 @@ func cutUvarint(b []byte) (n uint64, rest []byte, ok bool) {
 		return 0, nil, false
 	}
 	return n, b[size:], true
+}
+
+// cutNumbers splits numbers off the front of b.
+func cutNumbers(b []byte, into ...*uint64) (rest []byte, ok bool) {
+	for _, n := range into {
+		if *n, b, ok = cutUvarint(b); !ok {
+			return nil, false
+		}
+	}
+	return b, true
 }
 
 // cutBytes splits a length and that many bytes off the front of b. An append to field
@@ -264,11 +268,9 @@ func decodeHello(b []byte) (Hello, error) {
 	if len(b) > maxHelloBytes {
 		return h, errBadHello
 	}
-	var ok bool
-	for _, id := range [...]*uint64{&h.Node, &h.Boot} {
-		if *id, b, ok = cutUvarint(b); !ok {
-			return Hello{}, errBadHello
-		}
+	b, ok := cutNumbers(b, &h.Node, &h.Boot)
+	if !ok {
+		return Hello{}, errBadHello
 	}
 	for _, s := range [...]*string{&h.ClusterID, &h.Name, &h.StoreID, &h.Listen, &h.PeerListen, &h.Version} {
 		var field []byte
@@ -277,18 +279,12 @@ func decodeHello(b []byte) (Hello, error) {
 		}
 		*s = string(field)
 	}
-	for _, format := range [...]*uint64{&h.NewestFormat, &h.OldestFormat} {
-		if *format, b, ok = cutUvarint(b); !ok {
-			return Hello{}, errBadHello
-		}
+	// The Hello of v0.1.0 ends after the formats. That version is refused for them, with a reason.
+	if b, ok = cutNumbers(b, &h.NewestFormat, &h.OldestFormat); len(b) > 0 {
+		_, ok = cutNumbers(b, &h.HeardCommit, &h.HeardBoot)
 	}
-	if len(b) == 0 {
-		return h, nil // lockd v0.1.0 sends no commit
-	}
-	for _, n := range [...]*uint64{&h.HeardCommit, &h.HeardBoot} {
-		if *n, b, ok = cutUvarint(b); !ok {
-			return Hello{}, errBadHello
-		}
+	if !ok {
+		return Hello{}, errBadHello
 	}
 	return h, nil
 }
