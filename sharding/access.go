@@ -2,7 +2,6 @@ package sharding
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"lockd/api"
@@ -50,18 +49,14 @@ func (r *Router) awaitAdoption(ctx context.Context, index uint64) (names []strin
 	defer cancel()
 	nodes := r.core.Topology().Nodes
 	adopted := make([]bool, len(nodes))
-	var asked sync.WaitGroup
-	for i, n := range nodes {
-		asked.Go(func() {
-			for !adopted[i] && ctx.Err() == nil {
-				adopted[i] = r.askNode(ctx, consensus.NodeID(n.Id), routing.SystemGroup).GetIndex() >= index
-				if !adopted[i] {
-					pause(ctx, nil, adoptionPoll)
-				}
+	forEachParallel(len(nodes), func(i int) {
+		for r.askNode(ctx, consensus.NodeID(nodes[i].Id), routing.SystemGroup).GetIndex() < index {
+			if !pause(ctx, nil, adoptionPoll) {
+				return
 			}
-		})
-	}
-	asked.Wait()
+		}
+		adopted[i] = true
+	})
 	for i, n := range nodes {
 		if adopted[i] {
 			names = append(names, n.Name)

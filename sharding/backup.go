@@ -48,7 +48,7 @@ type backupManifest struct {
 	Groups []uint64 `json:"groups"`
 	// Access has the tokens and rules, as an encoded shardpb.Access.
 	Access []byte `json:"access,omitempty"`
-	// LongestTTLMillis bounds the TTLs of all leases up to the backup. It is 0 in a backup of v0.1.0.
+	// LongestTTLMillis bounds the TTLs of all leases up to the backup.
 	LongestTTLMillis int64 `json:"longest_ttl_ms,omitempty"`
 }
 
@@ -145,14 +145,8 @@ func (b *clusterBackup) keepSnapshots() (stop func()) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	var reminding sync.WaitGroup
 	reminding.Go(func() {
-		due := time.Tick(datagroup.IdleBackupTimeout / 4)
-		for {
-			select {
-			case <-due:
-				b.askAllGroups(ctx, shardpb.BackupStep_BACKUP_KEEP_SNAPSHOT) // reading the group will show an error
-			case <-ctx.Done():
-				return
-			}
+		for pause(ctx, nil, datagroup.IdleBackupTimeout/4) {
+			b.askAllGroups(ctx, shardpb.BackupStep_BACKUP_KEEP_SNAPSHOT) // reading the group will show an error
 		}
 	})
 	return func() { cancel(); reminding.Wait() }

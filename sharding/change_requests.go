@@ -83,14 +83,11 @@ func parseChangeID(id string) (uint64, error) {
 // ListChanges implements the Service of the REST API.
 func (r *Router) ListChanges(ctx context.Context) ([]api.Change, error) {
 	got, err := r.queryChanges(ctx)
-	if err != nil {
-		return nil, err
-	}
 	var views []api.Change
-	for _, c := range got.Changes {
+	for _, c := range got.GetChanges() {
 		views = append(views, changeView(c))
 	}
-	return views, nil
+	return views, err
 }
 
 func (r *Router) queryChanges(ctx context.Context) (*shardpb.Changes, error) {
@@ -157,10 +154,7 @@ func (r *Router) CancelChange(ctx context.Context, id string) (api.Change, error
 // ListMoves implements the Service of the REST API.
 func (r *Router) ListMoves(ctx context.Context) ([]api.Move, error) {
 	got, err := r.queryChanges(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return moveViews(got.Moves), nil
+	return moveViews(got.GetMoves()), err
 }
 
 func moveViews(moves []*shardpb.Move) (views []api.Move) {
@@ -184,7 +178,7 @@ func moveViews(moves []*shardpb.Move) (views []api.Move) {
 
 // PlanChange implements the Service of the REST API.
 func (n *Node) PlanChange(ctx context.Context, req api.ChangeRequest) (api.Plan, error) {
-	if err := n.checkRemovalQuorum(ctx, req); err != nil {
+	if err := n.checkRemovalQuorum(req); err != nil {
 		return api.Plan{}, err
 	}
 	t := n.Topology()
@@ -313,14 +307,14 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 // QueueChange implements the Service of the REST API. It refuses to remove a node if a
 // group would be left without a majority of connected replicas, as seen from this node.
 func (n *Node) QueueChange(ctx context.Context, req api.ChangeRequest, key *leasepb.IdempotencyKey) (string, error) {
-	if err := n.checkRemovalQuorum(ctx, req); err != nil {
+	if err := n.checkRemovalQuorum(req); err != nil {
 		return "", err
 	}
 	e, answer, err := n.core.NewChange(req, key)
 	return finishRequest(ctx, n.Router, e, answer, err)
 }
 
-func (n *Node) checkRemovalQuorum(ctx context.Context, req api.ChangeRequest) error {
+func (n *Node) checkRemovalQuorum(req api.ChangeRequest) error {
 	if req.Kind != api.RemoveNode || req.Force {
 		return nil
 	}
@@ -353,12 +347,7 @@ func quorumLossError(t *routing.Topology, name string, votersOf func(*shardpb.Gr
 		if !slices.Contains(voters, leaving) {
 			continue
 		}
-		now := 0
-		for _, r := range voters {
-			if up(r) {
-				now++
-			}
-		}
+		now := len(voters) - len(slices.DeleteFunc(slices.Clone(voters), up))
 		left, alive := len(voters)-1, now
 		if up(leaving) {
 			alive--

@@ -22,13 +22,7 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	}
 	waits := cmd.GetAcquire().GetWaitMs() > 0
 	e, answer, err := r.core.NewCommand(cmd)
-	if err != nil {
-		return nil, err
-	}
-	if err := r.runRequest(ctx, e); err != nil {
-		return nil, err
-	}
-	result, err := answer()
+	result, err := finishRequest(ctx, r, e, answer, err)
 	if held := (*lease.LockHeldError)(nil); waits && errors.As(err, &held) && scattered(topology.Ring, cmd.GetAcquire()) {
 		if now := r.inTheWay(ctx, cmd.GetAcquire()); len(now) > 0 {
 			held.BlockingLocks = now

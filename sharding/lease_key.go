@@ -69,10 +69,8 @@ func (r *Router) longestTTL(ctx context.Context) (longest *leasepb.LeaseView, er
 
 func (m *backupManifest) setLeaseKeys(keys *access.LeaseKeys) {
 	m.Secret, m.SecretNumber = keys.Newest.Secret, keys.Newest.Number
+	m.OldSecrets = make(map[uint64][]byte)
 	for _, k := range keys.Old {
-		if m.OldSecrets == nil {
-			m.OldSecrets = make(map[uint64][]byte)
-		}
 		m.OldSecrets[k.Number] = k.Secret
 	}
 }

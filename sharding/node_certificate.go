@@ -7,7 +7,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -155,14 +154,8 @@ func parseNodeCertificate(c *shardpb.NodeCertificate) (own tls.Certificate, auth
 	if own, err = pki.ParseChain(c.Chain, key); err != nil {
 		return own, nil, err
 	}
-	for block, rest := pem.Decode(c.Authorities); block != nil; block, rest = pem.Decode(rest) {
-		a, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return own, nil, err
-		}
-		authorities = append(authorities, a)
-	}
-	return own, authorities, nil
+	authorities, err = pki.DecodeCertificates(c.Authorities)
+	return own, authorities, err
 }
 
 // authorityHash returns the key hash of the authority that has issued the node's certificate,

@@ -118,7 +118,7 @@ func (n *Node) leaderlessAdvice(g *consensus.Group) string {
 	up := n.connectedNodes()
 	var missing []string
 	for _, id := range st.Voters {
-		if id != n.core.Self && !up[id] {
+		if !up[id] {
 			missing = append(missing, n.memberName(id))
 		}
 	}
@@ -158,14 +158,8 @@ func describeLostMajority(group consensus.GroupID, voters int, missing []string,
 
 // adviseLeaderless writes the advice for groups without a leader to the log, once and then seldom.
 func (n *Node) adviseLeaderless(ctx context.Context) {
-	look := time.Tick(leaderlessPoll)
 	lastAdvice := make(map[consensus.GroupID]time.Duration)
-	for {
-		select {
-		case <-look:
-		case <-ctx.Done():
-			return
-		}
+	for pause(ctx, nil, leaderlessPoll) {
 		for _, g := range n.sortedGroups() {
 			advice := n.leaderlessAdvice(g)
 			at, wasGiven := lastAdvice[g.ID()]

@@ -218,8 +218,7 @@ type survivingCluster struct {
 func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
 	newest := make(map[consensus.GroupID]*consensus.SurvivingLog)
 	nodes := make(map[consensus.GroupID][]uint64) // with a complete log of the group
-	var clusterID string
-	var incomplete []string
+	c := &survivingCluster{}
 	var stores []*storage.ReadOnlyStore
 	for _, dir := range from {
 		stores = append(stores, dir.Store)
@@ -236,10 +235,10 @@ func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", dir.Path, err)
 		}
-		if clusterID != "" && clusterID != system.ClusterID {
+		if c.manifest.ClusterID != "" && c.manifest.ClusterID != system.ClusterID {
 			return nil, fmt.Errorf("%s and %s are of two clusters", from[0].Path, dir.Path)
 		}
-		clusterID = system.ClusterID
+		c.manifest.ClusterID = system.ClusterID
 		node, err := consensus.StoredNodeID(dir.Store)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", dir.Path, err)
@@ -249,7 +248,7 @@ func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
 			return nil, fmt.Errorf("%s: %w", dir.Path, err)
 		}
 		if lacksCommits {
-			incomplete = append(incomplete, dir.Path)
+			c.summary.IncompleteDirs = append(c.summary.IncompleteDirs, dir.Path)
 		}
 		for _, l := range logs {
 			if !lacksCommits {
@@ -264,7 +263,7 @@ func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &survivingCluster{manifest: backupManifest{ClusterID: clusterID}, summary: SurvivorsSummary{IncompleteDirs: incomplete}, mayLackEntries: !newest[routing.SystemGroup].HasMajority(nodes[routing.SystemGroup])}
+	c.mayLackEntries = !newest[routing.SystemGroup].HasMajority(nodes[routing.SystemGroup])
 	delete(newest, routing.SystemGroup)
 	c.manifest.setLeaseKeys(system.LeaseKeys)
 	c.manifest.LongestTTLMillis = system.LongestTTL.Milliseconds()

@@ -95,12 +95,8 @@ func (r *Router) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView
 	if err != nil {
 		return nil, err
 	}
-	alive, err := r.addRemoteLocks(ctx, topology.Ring, []*leasepb.LeaseView{v})
-	switch {
-	case err != nil:
-		return nil, err
-	case len(alive) == 0:
-		return nil, lease.ErrLeaseNotFound
+	if alive, err := r.addRemoteLocks(ctx, topology.Ring, []*leasepb.LeaseView{v}); len(alive) == 0 {
+		return nil, cmp.Or(err, error(lease.ErrLeaseNotFound))
 	}
 	return v, nil
 }
@@ -227,10 +223,7 @@ func (r *Router) ListLeases(ctx context.Context, namespace, after string, limit 
 		next = lease.IDFromBytes(leases[len(leases)-1].Lease).String()
 	}
 	leases, err = r.addRemoteLocks(ctx, topology.Ring, leases)
-	if err != nil {
-		return nil, "", err
-	}
-	return leases, next, nil
+	return leases, next, err
 }
 
 // ListNamespaces implements the Service of the REST API. It merges the pages of all groups.

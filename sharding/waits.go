@@ -6,6 +6,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"lockd/api"
@@ -27,13 +28,12 @@ const (
 func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bool, err error) {
 	var deadlocks *shardpb.Deadlocks
 	var systemErr error
-	known := make(chan struct{})
-	go func() {
-		defer close(known)
+	var asking sync.WaitGroup
+	asking.Go(func() {
 		deadlocks, systemErr = queryGroup[*shardpb.Deadlocks](ctx, r, routing.SystemGroup, &shardpb.DeadlocksQuery{})
-	}()
+	})
 	pages, missing, err := r.scanWaits(ctx, &shardpb.WaitsQuery{Limit: int64(limit)})
-	<-known
+	asking.Wait()
 	if err != nil {
 		return v, false, err
 	}
@@ -139,14 +139,8 @@ const maxDeadlockWaits = 5_000
 
 // watchDeadlocks looks for deadlocks while this node leads the system group, until ctx ends.
 func (n *Node) watchDeadlocks(ctx context.Context) {
-	look := time.Tick(deadlockInterval)
 	var earlier []*leasepb.LockView
-	for {
-		select {
-		case <-look:
-		case <-ctx.Done():
-			return
-		}
+	for pause(ctx, nil, deadlockInterval) {
 		// A node that starts can lead before it has a topology, which takes it as long as its snapshots.
 		if g := n.core.FindGroup(routing.SystemGroup); n.core.Topology() == nil || g == nil || !g.Status().IsLeading {
 			earlier = nil
