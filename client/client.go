@@ -31,6 +31,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -170,10 +171,7 @@ func (c *Client) closeIdleConnections() {
 }
 
 func (c *Client) ttl() time.Duration {
-	if c.TTL != 0 {
-		return c.TTL
-	}
-	return DefaultTTL
+	return cmp.Or(c.TTL, DefaultTTL)
 }
 
 // Lock takes all locks, or waits for them, first come, first served, until ctx

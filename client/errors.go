@@ -105,12 +105,3 @@ func codeOf(err error) api.ProblemCode {
 	}
 	return ""
 }
-
-// retryAfter returns how long an answer wants the client to wait, 0 if it does not
-// say.
-func retryAfter(err error) time.Duration {
-	if e, ok := errors.AsType[*Error](err); ok {
-		return time.Duration(e.RetryAfterMillis) * time.Millisecond
-	}
-	return 0
-}

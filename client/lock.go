@@ -167,14 +167,11 @@ func (l *Lock) setValidity(now, sentAt time.Duration, v api.Validity) {
 }
 
 func describeNames(names []api.LockName) string {
-	text := ""
-	for i, name := range names {
-		if i > 0 {
-			text += ", "
-		}
-		text += name.Namespace + "/" + name.Lock
+	var texts []string
+	for _, name := range names {
+		texts = append(texts, name.Namespace+"/"+name.Lock)
 	}
-	return text
+	return strings.Join(texts, ", ")
 }
 
 // Want is a lock that a client wants, and how. Exclusive, Shared and Permit make

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -99,19 +100,10 @@ func (n *nodeList) noteLeader(now time.Duration, namespace, leader string) {
 func (n *nodeList) noteFailure(now time.Duration, node string, silent bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	wasLeader := false
-	for namespace, leader := range n.leaders {
-		if leader == node {
-			delete(n.leaders, namespace)
-			wasLeader = true
-		}
-	}
-	if wasLeader && silent {
-		for leader, until := range n.silentUntil {
-			if until <= now {
-				delete(n.silentUntil, leader)
-			}
-		}
+	known := len(n.leaders)
+	maps.DeleteFunc(n.leaders, func(_, leader string) bool { return leader == node })
+	if wasLeader := len(n.leaders) < known; wasLeader && silent {
+		maps.DeleteFunc(n.silentUntil, func(_ string, until time.Duration) bool { return until <= now })
 		n.silentUntil[node] = now + silentLeaderPause
 	}
 	// Of several requests that fail at one node, only the first moves on.

@@ -112,7 +112,6 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 		if errors.As(err, new(x509.UnknownAuthorityError)) {
 			err = fmt.Errorf("%w; name the file of the right authority in LOCKD_CACERT", err)
 		}
-		return nil, err
 	}
 	if err != nil {
 		return nil, err
@@ -244,7 +243,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 func (c *Client) pauseAfter(failures int, err error) time.Duration {
 	const mostDoublings = 10
 	pause := min(minRetryPause<<min(failures/c.nodes.count(), mostDoublings), maxRetryPause)
-	pause = max(pause, min(retryAfter(err), maxRetryPause))
+	if e, ok := errors.AsType[*Error](err); ok {
+		pause = max(pause, min(time.Duration(e.RetryAfterMillis)*time.Millisecond, maxRetryPause))
+	}
 	return pause/2 + rand.N(pause/2)
 }
 

@@ -25,6 +25,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -234,15 +235,7 @@ var (
 var temporaryErrors = []error{api.ErrOutcomeUnknown, lease.ErrReserved, lease.ErrUnavailable, lease.ErrQuotaExceeded, context.Canceled, context.DeadlineExceeded}
 
 func isTemporary(err error) bool {
-	if errors.As(err, new(*api.UnavailableError)) {
-		return true
-	}
-	for _, temporary := range temporaryErrors {
-		if errors.Is(err, temporary) {
-			return true
-		}
-	}
-	return false
+	return errors.As(err, new(*api.UnavailableError)) || slices.ContainsFunc(temporaryErrors, func(e error) bool { return errors.Is(err, e) })
 }
 
 // replyError sends the response for an error as plain text, as Consul does.

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
 // Metrics contains the collectors of one node.
@@ -60,9 +61,9 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		requestCounters:  newCounterVec(reg, "lockd_http_requests_total", "REST requests answered, by route, method and status.", "route", "method", "code"),
 		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds", "Time from a request's headers to the end of its answer, for requests that have not waited for a lock or a change.", fastBuckets(), "route", "method"),
 		phaseDurations:   make(map[string]prometheus.Observer),
-		fsyncDuration:    mustRegister(reg, prometheus.NewHistogram(prometheus.HistogramOpts{Name: "lockd_fsync_duration_seconds", Help: "Time of a durable write of the store, which all groups of the node share.", Buckets: fastBuckets()})),
+		fsyncDuration:    promauto.With(reg).NewHistogram(prometheus.HistogramOpts{Name: "lockd_fsync_duration_seconds", Help: "Time of a durable write of the store, which all groups of the node share.", Buckets: fastBuckets()}),
 		applyDuration:    newHistogramVec(reg, "lockd_apply_duration_seconds", "Time of one turn of a group in which it applied entries.", fastBuckets(), "group"),
-		droppedLines:     mustRegister(reg, prometheus.NewCounter(prometheus.CounterOpts{Name: "lockd_log_dropped_lines_total", Help: "Log lines dropped because the log output was too slow."})),
+		droppedLines:     promauto.With(reg).NewCounter(prometheus.CounterOpts{Name: "lockd_log_dropped_lines_total", Help: "Log lines dropped because the log output was too slow."}),
 		quotaRefusals:    newCounterVec(reg, "lockd_quota_refusals_total", "Requests to this node that were refused because they exceed a quota.", "quota"),
 	}
 	phases := newHistogramVec(reg, "lockd_transaction_phase_duration_seconds", "Time of a phase of transactions that this node coordinates, for each participant separately.", fastBuckets(), "phase")
@@ -79,19 +80,12 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 // fastBuckets returns histogram bounds from 0.1 ms to 6.6 s, in seconds.
 func fastBuckets() []float64 { return prometheus.ExponentialBuckets(100e-6, 2, 17) }
 
-// mustRegister registers c and returns it. It panics if a name is used twice; the tests
-// of this package would find that.
-func mustRegister[C prometheus.Collector](reg prometheus.Registerer, c C) C {
-	reg.MustRegister(c)
-	return c
-}
-
 func newCounterVec(reg prometheus.Registerer, name, help string, labels ...string) *prometheus.CounterVec {
-	return mustRegister(reg, prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels))
+	return promauto.With(reg).NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
 func newHistogramVec(reg prometheus.Registerer, name, help string, bounds []float64, labels ...string) *prometheus.HistogramVec {
-	return mustRegister(reg, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: bounds}, labels))
+	return promauto.With(reg).NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: bounds}, labels)
 }
 
 // ObserveFsync records the duration of one durable write.

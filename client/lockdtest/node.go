@@ -84,44 +84,26 @@ func Start(t testing.TB) *Node {
 		t.Fatal("lockdtest: ", errors.Join(err, store.Close()))
 	}
 	n := &Node{t: t, addr: rest.Addr().String(), service: service}
-	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{Logger: zerolog.Nop()}, service))
-	served := make(chan struct{})
-	go func() {
-		defer close(served)
-		_ = server.Serve(&gatedListener{rest, &n.gate}) // ends with Shutdown
-	}()
+	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{}, service))
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(&gatedListener{rest, &n.gate}) }) // ends with Shutdown
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		if server.Shutdown(ctx) != nil {
 			server.Close()
 		}
-		<-served
+		serving.Wait()
 		if err := service.Close(); err != nil {
 			t.Error("lockdtest: close the node: ", err)
 		}
 	})
-	n.waitUntilReady()
-	return n
-}
-
-func (n *Node) waitUntilReady() {
-	n.t.Helper()
-	deadline := time.After(startTimeout)
-	poll := time.NewTicker(readyPollInterval)
-	defer poll.Stop()
-	for {
-		if len(n.service.NotReadyGroups()) == 0 {
-			if _, err := n.service.LeaseKeys(context.Background()); err == nil {
-				return
-			}
-		}
-		select {
-		case <-poll.C:
-		case <-deadline:
-			n.t.Fatal("lockdtest: the node is not ready after ", startTimeout)
+	for began := time.Now(); len(service.NotReadyGroups()) > 0; time.Sleep(readyPollInterval) {
+		if time.Since(began) > startTimeout {
+			t.Fatal("lockdtest: the node is not ready after ", startTimeout)
 		}
 	}
+	return n
 }
 
 // Addr returns the address of the REST API, for client.New and LOCKD_ADDR.

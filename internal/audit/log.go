@@ -69,7 +69,7 @@ type Log struct {
 	writing  chan struct{} // has a value while a line is written to file
 	refusals refusalCounter
 	stop     chan struct{}
-	stopped  chan struct{}
+	reporter sync.WaitGroup
 }
 
 // maxLineDelay is how long a line may take. After a longer time, the client may have given up,
@@ -83,11 +83,11 @@ func New(logger zerolog.Logger) *Log { return &Log{logger: logger} }
 // error, so that a node can start: Begin then fails until the disk has space again. Outcomes
 // that cannot be written to the file go to the logger.
 func Open(path, node string, logger zerolog.Logger) (*Log, error) {
-	l := &Log{logger: logger, node: node, file: &syncedFile{path: path}, maxDelay: maxLineDelay, writing: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
+	l := &Log{logger: logger, node: node, file: &syncedFile{path: path}, maxDelay: maxLineDelay, writing: make(chan struct{}, 1), stop: make(chan struct{})}
 	if err := l.file.check(); err != nil && !errors.Is(err, syscall.ENOSPC) {
 		return nil, err
 	}
-	go l.reportRefusals()
+	l.reporter.Go(l.reportRefusals)
 	return l, nil
 }
 
@@ -119,11 +119,10 @@ func (l *Log) writeToFile(e *Entry) error {
 	var line bytes.Buffer
 	encoder := zerolog.New(&line)
 	encoder.Log().Str("time", time.Now().UTC().Format("2006-01-02T15:04:05.000Z")).Str("node", l.node).EmbedObject(e).Send()
-	timeout := time.NewTimer(l.maxDelay)
-	defer timeout.Stop()
+	timeout := time.After(l.maxDelay)
 	select {
 	case l.writing <- struct{}{}:
-	case <-timeout.C:
+	case <-timeout:
 		return errSlowDisk
 	}
 	written := make(chan error, 1)
@@ -137,7 +136,7 @@ func (l *Log) writeToFile(e *Entry) error {
 			return fmt.Errorf("audit log: %w", err)
 		}
 		return nil
-	case <-timeout.C:
+	case <-timeout:
 		return errSlowDisk
 	}
 }
@@ -154,12 +153,10 @@ func (l *Log) CountRefusal(e Entry) {
 
 // reportRefusals writes the lines about refusals until Close.
 func (l *Log) reportRefusals() {
-	defer close(l.stopped)
-	next := time.NewTicker(refusalInterval)
-	defer next.Stop()
+	next := time.Tick(refusalInterval)
 	for isOpen := true; isOpen; {
 		select {
-		case <-next.C:
+		case <-next:
 		case <-l.stop:
 			isOpen = false
 		}
@@ -176,7 +173,7 @@ func (l *Log) Close() error {
 		return nil
 	}
 	close(l.stop)
-	<-l.stopped
+	l.reporter.Wait()
 	return l.file.close()
 }
 
