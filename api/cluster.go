@@ -108,14 +108,11 @@ type Move struct {
 // MoveState is the step that a move has reached.
 type MoveState string
 
-// The states of a move. The ring names the new group from MoveCommitted on;
+// The states of a move. The ring names the new group from MoveActivating on;
 // before that, the move can still be cancelled.
 const (
-	MoveFreezing   MoveState = "freezing"
 	MoveImporting  MoveState = "importing"
-	MoveCommitted  MoveState = "committed"
 	MoveActivating MoveState = "activating"
-	MovePurging    MoveState = "purging"
 	MoveCancelling MoveState = "cancelling"
 )
 
