@@ -61,10 +61,7 @@ func (w *EventWatcher) Run(ctx context.Context) {
 		w.mu.Unlock()
 		w.readStream(streaming, w.cluster.NodeURLs[i%len(w.cluster.NodeURLs)])
 		cancel()
-		select {
-		case <-ctx.Done():
-		case <-time.After(50 * time.Millisecond):
-		}
+		time.Sleep(50 * time.Millisecond)
 	}
 }
 

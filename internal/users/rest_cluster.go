@@ -85,11 +85,16 @@ func (c *RESTCluster) UnexpectedAnswers() []string {
 type RESTAnswer struct {
 	StatusCode int `json:"-"`
 	api.Grant
-	api.Problem                 // the state of a lock has the same names for its holders and its queue
-	LastToken   int64           `json:"last_token"`
-	IsValid     bool            `json:"valid"`
-	Released    json.RawMessage `json:"released"` // a list, or true for a single lock
-	Locks       []api.LockState `json:"locks"`
+	Code            api.ProblemCode `json:"code"`
+	Detail          string          `json:"detail"`
+	Holders         []api.Holder    `json:"holders"` // of a refusal or of a read, as are the next three
+	QueueLength     int             `json:"queue_length"`
+	ClosedForMillis int64           `json:"closed_for_ms"`
+	Reserved        bool            `json:"reserved"`
+	LastToken       int64           `json:"last_token"`
+	IsValid         bool            `json:"valid"`
+	Released        json.RawMessage `json:"released"` // a list, or true for a single lock
+	Locks           []api.LockState `json:"locks"`
 }
 
 // ReadAnswer reads the answer to client.SendTo. text is the whole body.

@@ -15,30 +15,19 @@ type World struct {
 	History    *history.OperationLog // nil: the requests are not recorded
 
 	acquireCount atomic.Int64
-	mu           sync.Mutex
-	fencedStores map[history.HoldRef]*history.FencedStore
+	fencedStores sync.Map // from history.HoldRef to *history.FencedStore
 }
 
 // FencedStore returns the store that a lock protects.
 func (w *World) FencedStore(namespace, lock string) *history.FencedStore {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	name := history.HoldRef{Namespace: namespace, Lock: lock}
-	if w.fencedStores == nil {
-		w.fencedStores = make(map[history.HoldRef]*history.FencedStore)
-	}
-	if w.fencedStores[name] == nil {
-		w.fencedStores[name] = &history.FencedStore{}
-	}
-	return w.fencedStores[name]
+	store, _ := w.fencedStores.LoadOrStore(history.HoldRef{Namespace: namespace, Lock: lock}, &history.FencedStore{})
+	return store.(*history.FencedStore)
 }
 
 // WriteCounts adds up the counts of all stores. LostUpdates must be 0 (S1, S2).
 func (w *World) WriteCounts() (total history.FencedWriteCounts) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, s := range w.fencedStores {
-		total = total.Plus(s.WriteCounts())
+	for _, s := range w.fencedStores.Range {
+		total = total.Plus(s.(*history.FencedStore).WriteCounts())
 	}
 	return total
 }
