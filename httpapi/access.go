@@ -1,9 +1,8 @@
 package httpapi
 
 import (
+	"cmp"
 	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"net/http"
 	"strings"
@@ -18,7 +17,7 @@ import (
 )
 
 const (
-	defaultTokenTTL = tokenTTL(90 * 24 * time.Hour)
+	defaultTokenTTL = tokenTTL(access.DefaultTokenTTL)
 	minTokenTTL     = time.Second
 	maxTokenTTL     = 10 * 365 * 24 * time.Hour
 	maxTokenGrace   = 30 * 24 * time.Hour
@@ -76,11 +75,7 @@ func (s *Server) checkAccess(x *requestContext, r *http.Request) error {
 		return err
 	}
 	rule, allowed := p.RulesOf(name, time.Now()).Allow(access.Need(wanted))
-	answer := api.AccessCheck{Allowed: allowed}
-	if allowed {
-		answer.Rule = rule.String()
-	}
-	return x.replyJSON(http.StatusOK, &answer)
+	return x.replyJSON(http.StatusOK, &api.AccessCheck{Allowed: allowed, Rule: rule.String()})
 }
 
 // callerRules are at most maxRules rules.
@@ -113,17 +108,14 @@ func checkCallerName(field, name string) error {
 	return checkText(field, name, maxCallerNameBytes)
 }
 
-func (s *Server) createToken(x *requestContext, r *http.Request) error {
-	req := struct {
-		Name  string      `json:"name"`
-		Rules callerRules `json:"rules"`
-		TTL   tokenTTL    `json:"ttl"`
-	}{TTL: defaultTokenTTL}
-	err := x.decodeBody(r, maxBodyBytes, &req)
-	if err == nil {
-		err = checkCallerName("name", req.Name)
-	}
-	switch {
+type createTokenRequest struct {
+	Name  string      `json:"name"`
+	Rules callerRules `json:"rules"`
+	TTL   tokenTTL    `json:"ttl"`
+}
+
+func (s *Server) createToken(x *requestContext, r *http.Request, req *createTokenRequest) error {
+	switch err := checkCallerName("name", req.Name); {
 	case err != nil:
 		return err
 	case req.Name == access.Anyone:
@@ -131,7 +123,7 @@ func (s *Server) createToken(x *requestContext, r *http.Request) error {
 	case len(req.Rules) == 0:
 		return invalidField("rules", "is needed, with one rule at least")
 	}
-	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), ExpiresAt: time.Now().Add(time.Duration(req.TTL))}
+	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), ExpiresAt: time.Now().Add(time.Duration(cmp.Or(req.TTL, defaultTokenTTL)))}
 	return s.giveToken(x, r, t, access.Change{})
 }
 
@@ -247,16 +239,15 @@ const (
 	maxInvitationUses    = 1000
 )
 
+type invitationRequest struct {
+	Node string   `json:"node"`
+	Uses number   `json:"uses"`
+	TTL  tokenTTL `json:"ttl"`
+}
+
 // createInvitation answers with the text that lets a process become a node.
-func (s *Server) createInvitation(x *requestContext, r *http.Request) error {
-	req := struct {
-		Node string   `json:"node"`
-		Uses number   `json:"uses"`
-		TTL  tokenTTL `json:"ttl"`
-	}{Uses: 1, TTL: defaultInvitationTTL}
-	if err := x.decodeBody(r, maxBodyBytes, &req); err != nil {
-		return err
-	}
+func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invitationRequest) error {
+	req.Uses, req.TTL = cmp.Or(req.Uses, 1), cmp.Or(req.TTL, defaultInvitationTTL)
 	switch name := strings.TrimSuffix(req.Node, "*"); {
 	case req.Node != "*" && !api.IsName(name, api.MaxNodeNameBytes):
 		return invalidField("node", `must be the name of the new node, or end with "*"`)
@@ -269,13 +260,13 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	authority, err := authorityKeyHash(p)
-	if err != nil {
-		return err
+	authorities, err := pki.DecodeCertificates(p.Authorities)
+	if len(authorities) == 0 {
+		return cmp.Or(err, errNoInvitations)
 	}
 	var random [access.InvitationRandomBytes]byte
 	rand.Read(random[:]) // never fails (since Go 1.24)
-	text := access.NewInvitation(authority, random)
+	text := access.NewInvitation(pki.HashKey(authorities[0]), random)
 	i := access.Invitation{Hash: access.HashInvitation(text), Node: req.Node, Uses: int(req.Uses), ExpiresAt: time.Now().Add(time.Duration(req.TTL))}
 	if _, err = s.service.ChangeAccess(r.Context(), access.Change{Invitation: &i}); err != nil {
 		return err
@@ -293,15 +284,4 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request) error {
 	return x.replyJSON(http.StatusCreated, &answer)
 }
 
-// authorityKeyHash returns the hash by which a joining process finds the right cluster.
-func authorityKeyHash(p *access.Policy) (pki.KeyHash, error) {
-	block, _ := pem.Decode(p.Authorities)
-	if block == nil {
-		return pki.KeyHash{}, &api.RefusedError{Code: api.ChangeConflict, Detail: "this cluster has no authority of its own, so it has no invitations: its nodes join without certificates, or with those of your own (--peer-ca)"}
-	}
-	authority, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		return pki.KeyHash{}, err
-	}
-	return pki.HashKey(authority), nil
-}
+var errNoInvitations error = &api.RefusedError{Code: api.ChangeConflict, Detail: "this cluster has no authority of its own, so it has no invitations: its nodes join without certificates, or with those of your own (--peer-ca)"}

@@ -70,7 +70,7 @@ func (x *requestContext) auditedRequest(r *http.Request) ([]byte, error) {
 		if err := x.readBody(r, maxBodyBytes); err != nil {
 			return nil, err
 		}
-		body := bytes.Clone(x.rawBody)
+		body := bytes.Clone(x.body.Bytes())
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
 		var members map[string]jsontext.Value
 		_ = json.Unmarshal(body, &members) // the handler refuses a body that is no JSON object

@@ -10,6 +10,7 @@ import (
 
 	"context"
 
+	"lockd/httpapi/guard"
 	"lockd/lease/leasepb"
 )
 
@@ -40,7 +41,7 @@ type body struct{ bytes.Reader }
 func (*body) Close() error { return nil }
 
 func benchmarkHandler(b *testing.B, path, request string, result *leasepb.Result) {
-	s := New(Config{Logger: zerolog.New(io.Discard)}, &quickService{result: result})
+	s := New(Config{Config: guard.Config{Logger: zerolog.New(io.Discard)}}, &quickService{result: result})
 	h := s.Handler()
 	r := localRequest(http.MethodPost, path, "")
 	var rd body

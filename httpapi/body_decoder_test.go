@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"io"
 	"net/http"
 	"reflect"
@@ -213,7 +214,7 @@ type slowBody struct {
 }
 
 func (b *slowBody) Read(p []byte) (int, error) {
-	if most := 4 * max(b.arrived, minReadBufferBytes); len(p) > most {
+	if most := 4 * max(b.arrived, bytes.MinRead); len(p) > most {
 		b.t.Fatalf("%d bytes are reserved for a body of which %d have arrived", len(p), b.arrived)
 	}
 	if b.arrived == maxBodyBytes {
@@ -228,8 +229,8 @@ func TestBodyTakesNoMoreMemoryThanHasArrived(t *testing.T) {
 	r := localRequest("POST", acquirePath, "")
 	r.Body, r.ContentLength = io.NopCloser(&slowBody{t: t}), maxBodyBytes
 	x := newContext()
-	if err := x.readBody(r, maxBodyBytes); err != nil || len(x.rawBody) != maxBodyBytes {
-		t.Errorf("read %d bytes, %v", len(x.rawBody), err)
+	if err := x.readBody(r, maxBodyBytes); err != nil || x.body.Len() != maxBodyBytes {
+		t.Errorf("read %d bytes, %v", x.body.Len(), err)
 	}
 }
 

@@ -36,62 +36,29 @@ func (s *Server) getTransactions(x *requestContext, r *http.Request) error {
 	return x.replyJSON(http.StatusOK, &transactions)
 }
 
-func (s *Server) removeNode(x *requestContext, r *http.Request, _ *noBody) error {
-	q := queryOf(r)
-	req := api.ChangeRequest{Kind: api.RemoveNode, Node: x.pathVars[0], Force: q.isTrue("force")}
-	if q.err != nil {
-		return q.err
-	}
-	return s.requestChange(x, r, req)
-}
-
-// changeNode returns the handler of a change that has no parameter but the node.
+// changeNode returns the handler of a change that has no body, and the node in its path.
 func (s *Server) changeNode(kind api.ChangeKind) handler {
 	return withBody(maxBodyBytes, func(x *requestContext, r *http.Request, _ *noBody) error {
 		return s.requestChange(x, r, api.ChangeRequest{Kind: kind, Node: x.pathVars[0]})
 	})
 }
 
-// decodeNumber reads a body with one number, which is needed.
-func (x *requestContext) decodeNumber(r *http.Request, name string, most number) (number, error) {
-	var members map[string]number
-	if err := x.decodeBody(r, maxBodyBytes, &members); err != nil {
-		return 0, err
-	}
-	for given := range members {
-		if given != name {
-			return 0, invalidField(guard.ShortenForError(given), "is not a member of this request")
+// changeByNumber returns the handler of a change whose body has one number, which is needed.
+func (s *Server) changeByNumber(kind api.ChangeKind, name string, most number) handler {
+	return withBody(maxBodyBytes, func(x *requestContext, r *http.Request, body *map[string]number) error {
+		members := *body
+		for given := range members {
+			if given != name {
+				return invalidField(guard.ShortenForError(given), "is not a member of this request")
+			}
 		}
-	}
-	if n := members[name]; n > 0 && n <= most {
-		return n, nil
-	}
-	return 0, invalidFieldf(name, "is needed, from 1 to %d", most)
-}
-
-// setWeight and setReplicas change how replicas are spread over the nodes.
-func (s *Server) setWeight(x *requestContext, r *http.Request) error {
-	weight, err := x.decodeNumber(r, "weight", api.MaxNodeWeight)
-	if err != nil {
-		return err
-	}
-	return s.requestChange(x, r, api.ChangeRequest{Kind: api.SetWeight, Node: x.pathVars[0], Weight: uint32(weight)})
-}
-
-func (s *Server) setReplicas(x *requestContext, r *http.Request) error {
-	replicas, err := x.decodeNumber(r, "replicas", api.MaxReplicas)
-	if err != nil {
-		return err
-	}
-	return s.requestChange(x, r, api.ChangeRequest{Kind: api.SetReplicas, Replicas: uint32(replicas)})
-}
-
-func (s *Server) addGroups(x *requestContext, r *http.Request) error {
-	add, err := x.decodeNumber(r, "add", api.MaxGroups)
-	if err != nil {
-		return err
-	}
-	return s.requestChange(x, r, api.ChangeRequest{Kind: api.AddGroups, Add: int(add)})
+		if n := members[name]; n == 0 || n > most {
+			return invalidFieldf(name, "is needed, from 1 to %d", most)
+		}
+		return s.requestChange(x, r, api.ChangeRequest{
+			Kind: kind, Node: x.pathVars[0], Add: int(members["add"]), Replicas: uint32(members["replicas"]), Weight: uint32(members["weight"]),
+		})
+	})
 }
 
 func (s *Server) removeGroup(x *requestContext, r *http.Request, _ *noBody) error {
@@ -108,7 +75,9 @@ func (x *requestContext) pathGroup(least uint64) (uint64, error) {
 
 // requestChange queues a change, or only returns its plan if the query has dry_run.
 func (s *Server) requestChange(x *requestContext, r *http.Request, req api.ChangeRequest) error {
-	switch q := queryOf(r); {
+	q := queryOf(r)
+	req.Force = q.isTrue("force") // only the route for a removal knows this parameter
+	switch {
 	case q.isTrue("dry_run") && q.err == nil:
 		return x.reply(s.service.PlanChange(r.Context(), req))
 	case q.err != nil:

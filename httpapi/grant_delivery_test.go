@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/httpapi/guard"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -115,7 +116,7 @@ func (w *brokenWriter) FlushError() error { return errors.New("broken pipe") }
 func TestAOneShotGrantThatCannotBeWrittenIsReleased(t *testing.T) {
 	svc := new(fakeService)
 	var logs lockedBuffer
-	h := New(Config{Logger: zerolog.New(&logs)}, svc).Handler()
+	h := New(Config{Config: guard.Config{Logger: zerolog.New(&logs)}}, svc).Handler()
 	h.ServeHTTP(&brokenWriter{*httptest.NewRecorder()}, localRequest("POST", acquirePath, ""))
 	if sent := svc.sent(); len(sent) != 2 || lease.ID(sent[1].GetEndLease().GetLease()) != fakeID {
 		t.Errorf("commands %v", sent)

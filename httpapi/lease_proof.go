@@ -38,20 +38,19 @@ var errNewerLeaseKey = &api.UnavailableError{RetryAfter: 100 * time.Millisecond,
 // leaseProofs creates proofs with the newest key of the cluster, and verifies those of all its
 // keys. It is safe for concurrent use.
 type leaseProofs struct {
-	keys   *access.LeaseKeys // from which it was made
-	newest *leaseProver
-	old    []*leaseProver
+	keys    *access.LeaseKeys // from which it was made
+	provers []*leaseProver    // the newest first
 }
 
 func newLeaseProofs(keys *access.LeaseKeys) *leaseProofs {
-	p := &leaseProofs{keys: keys, newest: newLeaseProver(keys.Newest)}
+	p := &leaseProofs{keys: keys, provers: []*leaseProver{newLeaseProver(keys.Newest)}}
 	for _, k := range keys.Old {
-		p.old = append(p.old, newLeaseProver(k))
+		p.provers = append(p.provers, newLeaseProver(k))
 	}
 	return p
 }
 
-func (p *leaseProofs) leaseSecret(id lease.ID) string { return p.newest.leaseSecret(id) }
+func (p *leaseProofs) leaseSecret(id lease.ID) string { return p.provers[0].leaseSecret(id) }
 
 // verifySecret returns the id in a secret if the proof is valid.
 func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
@@ -63,10 +62,7 @@ func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
 		return lease.ID{}, errNoSuchLease
 	}
 	keyNumber, proof := secret[leaseSecretLength:], secret[leaseIDLength+1:leaseSecretLength]
-	if keyNumber == p.newest.keyNumber {
-		return id, p.newest.verifyProof(id, proof)
-	}
-	for _, k := range p.old {
+	for _, k := range p.provers {
 		if keyNumber == k.keyNumber {
 			return id, k.verifyProof(id, proof)
 		}
@@ -80,7 +76,7 @@ func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
 // replacementFor returns the new secret of a lease if the given one, which is valid, was proven
 // with an old key, and else "".
 func (p *leaseProofs) replacementFor(secret string, id lease.ID) string {
-	if secret[leaseSecretLength:] == p.newest.keyNumber {
+	if secret[leaseSecretLength:] == p.provers[0].keyNumber {
 		return ""
 	}
 	return p.leaseSecret(id)

@@ -70,15 +70,11 @@ func (s *Server) createLease(x *requestContext, r *http.Request, req *createLeas
 	return x.replyDocument(http.StatusCreated)
 }
 
-func (s *Server) pathLease(x *requestContext, r *http.Request) (lease.ID, error) {
-	return s.verifyLeaseSecret(r, x.pathVars[0])
-}
-
 // pathLeaseOrID accepts the secret of a lease or its id alone in the path. Reading a
 // lease needs no proof.
 func (s *Server) pathLeaseOrID(x *requestContext, r *http.Request) (lease.ID, error) {
 	if len(x.pathVars[0]) != leaseIDLength {
-		return s.pathLease(x, r)
+		return s.verifyLeaseSecret(r, x.pathVars[0])
 	}
 	id, err := lease.ParseID(x.pathVars[0])
 	if err != nil {
@@ -168,7 +164,7 @@ func (a *jsonWriter) writeGrant(g *leasepb.Grant) {
 }
 
 func (s *Server) endLease(x *requestContext, r *http.Request, _ *noBody) error {
-	id, err := s.pathLease(x, r)
+	id, err := s.verifyLeaseSecret(r, x.pathVars[0])
 	if err != nil {
 		return err
 	}
@@ -299,9 +295,6 @@ func (a *jsonWriter) writeKeepaliveResult(r *lease.KeepaliveResult, newSecret st
 	a.writeInt64("lost_count", int64(r.LostCount))
 }
 
-// maxKeepaliveBatch is the maximum number of leases in one batch keepalive.
-const maxKeepaliveBatch = 1000
-
 type keepaliveRequest struct {
 	Leases []*plainText `json:"leases"`
 }
@@ -310,8 +303,8 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 	switch {
 	case req.Leases == nil:
 		return invalidField("leases", "is needed")
-	case len(req.Leases) > maxKeepaliveBatch:
-		return invalidFieldf("leases", "must be at most %d", maxKeepaliveBatch)
+	case len(req.Leases) > api.MaxKeepaliveLeases:
+		return invalidFieldf("leases", "must be at most %d", api.MaxKeepaliveLeases)
 	}
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
@@ -354,10 +347,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 // leaseIDPart returns the lease id at the start of an invalid secret, or "". The response
 // must not repeat the other bytes: they may be a part of a valid secret.
 func leaseIDPart(text string) string {
-	if len(text) < leaseIDLength {
-		return ""
-	}
-	if _, err := lease.ParseID(text[:leaseIDLength]); err != nil {
+	if _, err := lease.ParseID(text[:min(len(text), leaseIDLength)]); err != nil {
 		return ""
 	}
 	return text[:leaseIDLength]

@@ -237,7 +237,6 @@ func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
 		a.writeMillisIfKnown("expires_in_ms", h.ExpiresInMs)
 		a.writeLastSign(h.HeardMs)
 	})
-	// Format 1: nodes of v0.1.0 list all holders and send no count.
 	a.writeInt64("holders_count", v.HoldersCount)
 }
 

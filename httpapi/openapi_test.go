@@ -317,7 +317,7 @@ func answers(t *testing.T, d *document, rt *route, e example) (statuses []int) {
 		svc.fail(nil)
 	}
 	if rt.needs == access.Read || rt.needs == access.Lock {
-		limited := start(t, svc, func(c *Config) { c.CallerQuotas.RequestsPerSecond = 1 })
+		limited := start(t, svc, func(c *Config) { c.Quotas.RequestsPerSecond = 1 })
 		for statuses[len(statuses)-1] != http.StatusTooManyRequests {
 			ask(limited, e.path, e.body)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,13 +36,13 @@ var problemMappings = []problemMapping{
 	{matchesRefusal(api.NotCancellable), http.StatusConflict, string(api.NotCancellable), "The change cannot be cancelled"},
 	{matchesRefusal(api.CannotLead), http.StatusConflict, string(api.CannotLead), "The node cannot lead the group"},
 	{matchesRefusal(api.StillUp), http.StatusConflict, string(api.StillUp), "The group or a lost node is up"},
-	{matchesType[*api.UnavailableError], http.StatusServiceUnavailable, codeUnavailable, "Not available now"},
-	{matchesTarget(lease.ErrReserved), http.StatusServiceUnavailable, codeUnavailable, "Not available now"},
-	{matchesTarget(lease.ErrUnavailable), http.StatusServiceUnavailable, codeUnavailable, "Not available now"},
-	{matchesType[*notReadyError], http.StatusServiceUnavailable, codeUnavailable, "Not ready"},
-	{matchesTarget(api.ErrOutcomeUnknown), http.StatusGatewayTimeout, codeOutcomeUnknown, "The outcome is unknown"},
-	{matchesTarget(context.Canceled), http.StatusGatewayTimeout, codeOutcomeUnknown, "The outcome is unknown"},
-	{matchesTarget(context.DeadlineExceeded), http.StatusGatewayTimeout, codeOutcomeUnknown, "The outcome is unknown"},
+	{matchesType[*api.UnavailableError], http.StatusServiceUnavailable, string(api.Unavailable), "Not available now"},
+	{matchesTarget(lease.ErrReserved), http.StatusServiceUnavailable, string(api.Unavailable), "Not available now"},
+	{matchesTarget(lease.ErrUnavailable), http.StatusServiceUnavailable, string(api.Unavailable), "Not available now"},
+	{matchesType[*notReadyError], http.StatusServiceUnavailable, string(api.Unavailable), "Not ready"},
+	{matchesTarget(api.ErrOutcomeUnknown), http.StatusGatewayTimeout, string(api.OutcomeUnknown), "The outcome is unknown"},
+	{matchesTarget(context.Canceled), http.StatusGatewayTimeout, string(api.OutcomeUnknown), "The outcome is unknown"},
+	{matchesTarget(context.DeadlineExceeded), http.StatusGatewayTimeout, string(api.OutcomeUnknown), "The outcome is unknown"},
 	{matchesType[*api.InvalidError], http.StatusBadRequest, "invalid_request", "The request is not valid"},
 	{matchesType[*tooLargeError], http.StatusRequestEntityTooLarge, "too_large", "The request is too large"},
 	{matchesType[*guard.UnauthenticatedError], http.StatusUnauthorized, "unauthenticated", "The caller is not known"},
@@ -55,11 +56,6 @@ var problemMappings = []problemMapping{
 	{func(error) bool { return true }, http.StatusInternalServerError, "internal", "Internal error"},
 }
 
-const (
-	codeUnavailable    = "unavailable"
-	codeOutcomeUnknown = "outcome_unknown"
-)
-
 // errInternal replaces an error that is not in the table, so that internal details do not
 // reach clients.
 var errInternal = errors.New("this is a fault of the service; its log has more under the request id")
@@ -69,8 +65,7 @@ func matchesTarget(target error) func(error) bool {
 }
 
 func matchesType[E error](err error) bool {
-	var target E
-	return errors.As(err, &target)
+	return errors.As(err, new(E))
 }
 
 func matchesRefusal(code api.RefusalCode) func(error) bool {
@@ -81,12 +76,8 @@ func matchesRefusal(code api.RefusalCode) func(error) bool {
 }
 
 func problemFor(err error) *problemMapping {
-	for i := range problemMappings {
-		if problemMappings[i].matchesError(err) {
-			return &problemMappings[i]
-		}
-	}
-	panic("unreachable: the last problem matches every error")
+	// The last mapping matches every error.
+	return &problemMappings[slices.IndexFunc(problemMappings, func(p problemMapping) bool { return p.matchesError(err) })]
 }
 
 // replyError sends the response for an error. No other function chooses the status of an

@@ -19,7 +19,7 @@ func limitedNode(t *testing.T, svc *fakeService, q guard.Quotas) (n *node, ci, w
 	webText, webToken := tokenFor(2, "web", "lock")
 	svc.policy, refusals = policyOf(ciToken, webToken), make(chan api.Quota, 1000)
 	n = start(t, svc, func(c *Config) {
-		c.CallerQuotas, c.CountRefusal = q, func(q api.Quota) { refusals <- q }
+		c.Quotas, c.CountRefusal = q, func(q api.Quota) { refusals <- q }
 	})
 	return n, bearer(ciText), bearer(webText), refusals
 }

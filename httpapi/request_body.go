@@ -48,22 +48,18 @@ func (x *requestContext) decodeBody(r *http.Request, limit int, req any) error {
 	if err := x.checkCallerAgain(r); err != nil {
 		return err
 	}
-	if len(x.rawBody) == 0 {
+	if x.body.Len() == 0 {
 		return nil
 	}
-	if jsontext.Value(x.rawBody).Kind() == 'n' {
+	if jsontext.Value(x.body.Bytes()).Kind() == 'n' {
 		return invalidField("body", valueForms[reflect.Struct])
 	}
-	return invalidBody(json.Unmarshal(x.rawBody, req, json.RejectUnknownMembers(true)))
+	return invalidBody(json.Unmarshal(x.body.Bytes(), req, json.RejectUnknownMembers(true)))
 }
-
-// minReadBufferBytes is the initial size of the body's buffer. Most bodies fit.
-const minReadBufferBytes = 512
 
 // readBody reads the body of r into x.body, at most limit bytes.
 func (x *requestContext) readBody(r *http.Request, limit int) error {
 	x.body.Reset()
-	x.rawBody = nil
 	if r.ContentLength == 0 {
 		return nil
 	}
@@ -72,25 +68,15 @@ func (x *requestContext) readBody(r *http.Request, limit int) error {
 	}
 	// The buffer grows with the bytes that arrive. Allocating Content-Length bytes at
 	// once would let a client reserve memory without sending a body.
-	x.body.Grow(minReadBufferBytes)
-	for {
-		free := x.body.AvailableBuffer()
-		n, err := r.Body.Read(free[:cap(free)])
-		x.body.Write(free[:n]) // in place
-		if x.body.Len() > limit {
-			return bodyTooLarge(limit)
-		}
-		if err == io.EOF {
-			x.rawBody = x.body.Bytes()
-			return nil
-		}
-		if err != nil {
-			return &api.InvalidError{Field: "body", Reason: "could not be read to its end: " + err.Error()}
-		}
-		if x.body.Available() == 0 {
-			x.body.Grow(x.body.Len())
-		}
+	x.bodyReader = io.LimitedReader{R: r.Body, N: int64(limit) + 1}
+	_, err := x.body.ReadFrom(&x.bodyReader)
+	if x.body.Len() > limit {
+		return bodyTooLarge(limit)
 	}
+	if err != nil {
+		return invalidField("body", "could not be read to its end: "+err.Error())
+	}
+	return nil
 }
 
 func bodyTooLarge(limit int) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -35,9 +36,9 @@ type requestContext struct {
 	clientGone    bool // the client disconnected before the response was complete
 	hasWaited     bool // for other clients, or it may have, so that its duration is no latency
 
-	body     bytes.Buffer
-	rawBody  []byte // contents of body; valid until the next request
-	response jsonWriter
+	body       bytes.Buffer
+	bodyReader io.LimitedReader // a field, so that no request allocates one
+	response   jsonWriter
 }
 
 // Constant header values, shared by all responses. net/http does not change them.
@@ -65,7 +66,7 @@ const maxKeptBufferBytes = 64 << 10
 // endRequest reports the response to the metrics and drops the references to the request.
 func (x *requestContext) endRequest() {
 	x.reportToMetrics()
-	x.ResponseWriter, x.clientContext = nil, nil
+	x.ResponseWriter, x.clientContext, x.bodyReader.R = nil, nil, nil
 	if x.body.Cap() > maxKeptBufferBytes {
 		x.body = bytes.Buffer{}
 	}

@@ -77,12 +77,12 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: "/v1/cluster/transactions", needs: access.Read, handler: s.getTransactions},
 		{method: http.MethodGet, path: "/v1/cluster/backup", needs: access.Backup, action: "backup", handler: s.getBackup},
 
-		{method: http.MethodDelete, path: nodePathPattern, needs: access.Operate, action: "remove_node", handler: withBody(maxBodyBytes, s.removeNode), knownParams: []string{"force", "dry_run"}},
+		{method: http.MethodDelete, path: nodePathPattern, needs: access.Operate, action: "remove_node", handler: s.changeNode(api.RemoveNode), knownParams: []string{"force", "dry_run"}},
 		{method: http.MethodPost, path: nodePathPattern + "/drain", needs: access.Operate, action: "drain_node", handler: s.changeNode(api.DrainNode), knownParams: dryRun},
 		{method: http.MethodDelete, path: nodePathPattern + "/drain", needs: access.Operate, action: "undrain_node", handler: s.changeNode(api.UndrainNode), knownParams: dryRun},
-		{method: http.MethodPut, path: nodePathPattern + "/weight", needs: access.Operate, action: "set_weight", handler: s.setWeight, knownParams: dryRun},
-		{method: http.MethodPut, path: "/v1/cluster/replicas", needs: access.Operate, action: "set_replicas", handler: s.setReplicas, knownParams: dryRun},
-		{method: http.MethodPost, path: "/v1/cluster/groups", needs: access.Operate, action: "add_groups", handler: s.addGroups, knownParams: dryRun},
+		{method: http.MethodPut, path: nodePathPattern + "/weight", needs: access.Operate, action: "set_weight", handler: s.changeByNumber(api.SetWeight, "weight", api.MaxNodeWeight), knownParams: dryRun},
+		{method: http.MethodPut, path: "/v1/cluster/replicas", needs: access.Operate, action: "set_replicas", handler: s.changeByNumber(api.SetReplicas, "replicas", api.MaxReplicas), knownParams: dryRun},
+		{method: http.MethodPost, path: "/v1/cluster/groups", needs: access.Operate, action: "add_groups", handler: s.changeByNumber(api.AddGroups, "add", api.MaxGroups), knownParams: dryRun},
 		{method: http.MethodDelete, path: groupPathPattern, needs: access.Operate, action: "remove_group", handler: withBody(maxBodyBytes, s.removeGroup), knownParams: dryRun},
 		{method: http.MethodPost, path: groupPathPattern + "/reset", needs: access.Operate, action: "reset_group", handler: s.resetGroup},
 		{method: http.MethodPost, path: groupPathPattern + "/leader", needs: access.Operate, action: "lead", handler: s.transferLeadership},
@@ -93,16 +93,16 @@ func (s *Server) allRoutes() []*route {
 
 		{method: http.MethodGet, path: "/v1/access", needs: access.Admin, action: "list_access", handler: s.getAccess},
 		{method: http.MethodGet, path: "/v1/access/check", needs: access.Admin, action: "check_access", handler: s.checkAccess, knownParams: []string{"name", "needs"}},
-		{method: http.MethodPost, path: tokenPath, needs: access.Admin, action: "create_token", handler: s.createToken},
+		{method: http.MethodPost, path: tokenPath, needs: access.Admin, action: "create_token", handler: withBody(maxBodyBytes, s.createToken)},
 		{method: http.MethodPost, path: tokenPath + "/{token}/rotate", needs: access.Admin, action: "rotate_token", handler: s.rotateToken},
 		{method: http.MethodDelete, path: tokenPath + "/{token}", needs: access.Admin, action: "revoke_token", handler: withBody(maxBodyBytes, s.revokeToken)},
 		{method: http.MethodPut, path: "/v1/access/grants/{name}", needs: access.Admin, action: "grant", handler: s.putGrant},
 		{method: http.MethodPost, path: "/v1/access/secure", needs: access.Admin, action: "secure", handler: s.changePolicy(access.Change{Secure: true})},
-		{method: http.MethodPost, path: "/v1/access/invitations", needs: access.Admin, action: "invite", handler: s.createInvitation},
+		{method: http.MethodPost, path: "/v1/access/invitations", needs: access.Admin, action: "invite", handler: withBody(maxBodyBytes, s.createInvitation)},
 		{method: http.MethodPost, path: "/v1/access/rotate-authority", needs: access.Admin, action: "rotate_authority", handler: s.changePolicy(access.Change{ReplaceAuthority: true})},
 		{method: http.MethodPost, path: "/v1/access/rotate-lease-key", needs: access.Admin, action: "rotate_lease_key", handler: s.rotateLeaseKey},
 
-		{method: http.MethodGet, path: "/healthz", needs: needsNothing, handler: s.getHealth},
+		{method: http.MethodGet, path: "/healthz", needs: needsNothing, handler: serveFile("application/json", `{"status":"ok"}`)}, // whatever the state of the groups
 		{method: http.MethodGet, path: "/readyz", needs: needsNothing, handler: s.getReadiness},
 		{method: http.MethodGet, path: "/openapi.yaml", needs: needsNothing, handler: serveFile("application/yaml", api.OpenAPI)},
 		{method: http.MethodGet, path: "/clients/lockd.py", needs: needsNothing, handler: serveFile("text/x-python; charset=utf-8", python.Client)},
@@ -261,11 +261,6 @@ func (rt *route) checkPathAndHandle(x *requestContext, r *http.Request) (err err
 		}
 	}
 	return rt.handler(x, r)
-}
-
-// getHealth reports that the process is alive. It does not look at the groups.
-func (s *Server) getHealth(x *requestContext, _ *http.Request) error {
-	return x.replyJSON(http.StatusOK, map[string]string{"status": "ok"})
 }
 
 // notReadyError is returned while a node does not yet serve all of its groups.

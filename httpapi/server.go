@@ -31,9 +31,7 @@ import (
 	"time"
 
 	"github.com/gorilla/mux"
-	"github.com/rs/zerolog"
 
-	"lockd/api"
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/audit"
@@ -41,8 +39,8 @@ import (
 
 // Config has the settings of a Server. All fields are optional.
 type Config struct {
-	// Logger gets the errors that an operator must look at.
-	Logger zerolog.Logger
+	// Config says which requests are admitted. Its Logger gets the errors that an operator must look at.
+	guard.Config
 	// AuditLog records the requests that need force, operate, backup or admin.
 	AuditLog *audit.Log
 	// RouteObserver is called once for each route, with its method and path pattern. It
@@ -53,15 +51,6 @@ type Config struct {
 	// WebPages returns the handler of the pages under /ui/, which call the REST API through rest.
 	// If it is nil, those routes do not exist.
 	WebPages func(rest http.Handler) http.Handler
-	// NodeHostnames are the host names of this node, without port. The Host header of a
-	// request must have one of them, "localhost" or an IP address.
-	NodeHostnames []string
-	// AllowedHosts are further host names, without port, that are allowed in Host and
-	// Origin.
-	AllowedHosts []string
-	CallerQuotas guard.Quotas
-	// CountRefusal is called for each request that exceeds CallerQuotas.
-	CountRefusal func(api.Quota)
 }
 
 // Observer receives the status and the duration of each answered request. The duration is 0 if
@@ -93,9 +82,7 @@ func New(cfg Config, svc Service) *Server {
 	s := &Server{cfg: cfg, service: svc}
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
-	s.guard = guard.New(s.servingContext, guard.Config{
-		Logger: cfg.Logger, NodeHostnames: cfg.NodeHostnames, AllowedHosts: cfg.AllowedHosts, Quotas: cfg.CallerQuotas, CountRefusal: cfg.CountRefusal,
-	}, svc)
+	s.guard = guard.New(s.servingContext, cfg.Config, svc)
 	if cfg.WebPages != nil {
 		s.webPages = cfg.WebPages(s.Handler())
 	}

@@ -50,7 +50,7 @@ func serveListenerInBubble(t *testing.T, wrap func(net.Listener) net.Listener, s
 	synctest.Test(t, func(t *testing.T) {
 		listener := &pipes{conns: make(chan net.Conn), done: make(chan struct{})}
 		var logs lockedBuffer
-		server := NewHTTPServer(New(Config{Logger: zerolog.New(&logs).Level(zerolog.InfoLevel)}, service()))
+		server := NewHTTPServer(New(Config{Config: guard.Config{Logger: zerolog.New(&logs).Level(zerolog.InfoLevel)}}, service()))
 		served := make(chan error, 1)
 		go func() { served <- server.Serve(wrap(listener)) }()
 		var conns []net.Conn

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,8 +19,6 @@ import (
 	"lockd/internal/access"
 	"lockd/sharding"
 )
-
-const adminTokenTTL = 90 * 24 * time.Hour
 
 // listenForAdmin opens the admin socket. A node works without it.
 func listenForAdmin(dir string, logger zerolog.Logger) net.Listener {
@@ -36,17 +33,6 @@ func listenForAdmin(dir string, logger zerolog.Logger) net.Listener {
 		return nil
 	}
 	return l
-}
-
-// newAdminServer returns a server of the REST API for callers that may do everything.
-func newAdminServer(rest *http.Server) *http.Server {
-	return &http.Server{
-		Handler: rest.Handler, ErrorLog: rest.ErrorLog,
-		ReadTimeout: rest.ReadTimeout, WriteTimeout: rest.WriteTimeout, IdleTimeout: rest.IdleTimeout, MaxHeaderBytes: rest.MaxHeaderBytes,
-		BaseContext: func(net.Listener) context.Context {
-			return access.WithCaller(context.Background(), access.Operator(datadir.AdminSocket))
-		},
-	}
 }
 
 // firstToken returns the token with which a new secured cluster begins. It is stored in the
@@ -73,7 +59,7 @@ func firstToken(dir string) (*access.Token, error) {
 		return nil, errors.Join(fmt.Errorf("%s: others may know this token: delete the file", path), err)
 	}
 	return &access.Token{
-		ID: id, Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, Hash: hash, ExpiresAt: time.Now().Add(adminTokenTTL), MadeBy: "lockd serve --secure",
+		ID: id, Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, Hash: hash, ExpiresAt: time.Now().Add(access.DefaultTokenTTL), MadeBy: "lockd serve --secure",
 	}, nil
 }
 

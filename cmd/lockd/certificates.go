@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -48,15 +47,11 @@ func parseChain(certificate, key, clientCA []byte) (*certificateChain, error) {
 		Certificates: []tls.Certificate{pair},
 		NextProtos:   restProtocols,
 	}}
-	for i, der := range pair.Certificate {
-		certificate, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, fmt.Errorf("tls-cert: %w", err)
-		}
-		if i == 0 || certificate.NotAfter.Before(chain.expiresAt) {
-			chain.expiresAt = certificate.NotAfter
-		}
+	all, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
+	if err != nil {
+		return nil, fmt.Errorf("tls-cert: %w", err)
 	}
+	chain.expiresAt = slices.MinFunc(all, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 	if len(clientCA) > 0 {
 		if err := trustClients(chain.config, clientCA); err != nil {
 			return nil, err
@@ -112,9 +107,6 @@ func (s *servedCertificate) use(files [][]byte) error {
 	return nil
 }
 
-// follow looks for changed files until ctx ends.
-func (s *servedCertificate) follow(ctx context.Context) { s.files.Follow(ctx, s.reportFailure) }
-
 func (s *servedCertificate) reportFailure(err error) {
 	s.logger.Error().Err(err).Time("expires", s.expiresAt()).Msg("the new files for TLS cannot be used; the node keeps the old certificate")
 }
@@ -168,15 +160,11 @@ func (c Config) issuedListenerConfig(node *sharding.Node) (*tls.Config, error) {
 			return nil, err
 		}
 	}
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	standard.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		own, err := node.ServedCertificate()
-		if err != nil {
-			return nil, err
-		}
-		config := standard.Clone()
-		config.Certificates = []tls.Certificate{own}
-		return config, nil
-	}}, nil
+		return &own, err
+	}
+	return standard, nil
 }
 
 // observeCertificate returns a function for sharding.CertificateConfig.OnChange. It keeps the file for
@@ -233,40 +221,33 @@ func isASCII(name string) bool {
 	return !strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII })
 }
 
-// peerCertificateProblems returns the faults in the settings of TLS between nodes.
-func (c Config) peerCertificateProblems() (problems []error) {
+// checkPeerCertificate reports the faults in the settings of TLS between nodes.
+func (c Config) checkPeerCertificate(report reportFunc) {
 	usesTLS := c.TLS.PeerCert+c.TLS.PeerKey+c.TLS.PeerCA != "" || len(c.TLS.PeerNames) > 0
 	for _, file := range []struct{ setting, path string }{{"peer-cert", c.TLS.PeerCert}, {"peer-key", c.TLS.PeerKey}, {"peer-ca", c.TLS.PeerCA}} {
 		if usesTLS && file.path == "" {
-			problems = append(problems, fmt.Errorf("%s: no file; TLS between nodes needs peer-cert, peer-key and peer-ca", file.setting))
+			report(file.setting, "no file; TLS between nodes needs peer-cert, peer-key and peer-ca")
 		}
 	}
 	for _, pattern := range c.TLS.PeerNames {
 		if err := transport.CheckNamePattern(pattern); err != nil {
-			problems = append(problems, fmt.Errorf("peer-names: %w", err))
+			report("peer-names", "%v", err)
 		}
 	}
-	return problems
 }
 
 // openPeerCertificates returns the certificates for connections between nodes, or nil if
-// these are not encrypted. It follows changes of the files until stop is called.
-func openPeerCertificates(c Config, logger zerolog.Logger, m *metrics.Metrics) (certificates *transport.Certificates, stop func(), err error) {
+// these are not encrypted.
+func openPeerCertificates(c Config, logger zerolog.Logger, m *metrics.Metrics) (*transport.Certificates, error) {
 	if c.TLS.PeerCert == "" {
-		return nil, func() {}, nil
+		return nil, nil
 	}
-	certificates, err = transport.LoadCertificates(transport.CertificateConfig{
+	certificates, err := transport.LoadCertificates(transport.CertificateConfig{
 		NodeName: c.Name, CertificateFile: c.TLS.PeerCert, KeyFile: c.TLS.PeerKey, AuthorityFile: c.TLS.PeerCA, NamePatterns: c.TLS.PeerNames, Logger: logger,
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("certificate for connections between nodes: %w", err)
+		return nil, fmt.Errorf("certificate for connections between nodes: %w", err)
 	}
 	m.AddCertificate("peer", certificates.ExpiresAt)
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		certificates.WatchFiles(ctx)
-	}()
-	return certificates, func() { cancel(); <-ended }, nil
+	return certificates, nil
 }

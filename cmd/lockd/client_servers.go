@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -13,9 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
+	"golang.org/x/sync/errgroup"
+
 	"lockd/api"
 	"lockd/consulapi"
 	"lockd/httpapi"
+	"lockd/httpapi/guard"
 	"lockd/httpapi/webui"
 	"lockd/internal/audit"
 	"lockd/internal/pki"
@@ -63,20 +67,22 @@ type clientServer struct {
 // clientServers are the servers of the REST API and, if it is configured, of Consul's API.
 type clientServers []clientServer
 
-func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) clientServers {
+func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
 	service := meteredService{node, m, c.lastBackup(), logger}
 	rest := httpapi.New(httpapi.Config{
-		Logger:   logger.With().Str("part", "http").Logger(),
 		AuditLog: auditLog,
 		RouteObserver: func(method, route string) httpapi.Observer {
 			return m.Route(method, route).ObserveRequest
 		},
-		MetricsPage:   promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
-		WebPages:      webui.New,
-		NodeHostnames: c.ownHostnames(l[0].Addr().String()),
-		AllowedHosts:  c.Addrs.AllowedHosts,
-		CallerQuotas:  c.callerQuotas(l[0].maxConns),
-		CountRefusal:  func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
+		MetricsPage: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
+		WebPages:    webui.New,
+		Config: guard.Config{
+			Logger:        logger.With().Str("part", "http").Logger(),
+			NodeHostnames: c.ownHostnames(l[0].Addr().String()),
+			AllowedHosts:  c.Addrs.AllowedHosts,
+			Quotas:        c.callerQuotas(l[0].maxConns),
+			CountRefusal:  func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
+		},
 	}, service)
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}
 	if len(l) > 1 {
@@ -89,7 +95,7 @@ func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog
 		servers = append(servers, clientServer{Server: server, listener: l[1]})
 		logger.Info().Stringer("address", l[1].Addr()).Str("namespace", c.ConsulNamespace).Msg("serving clients of Consul")
 	}
-	return servers
+	return servers, rest
 }
 
 // startAll serves each listener on a goroutine, until shutDownAll or closeAll. secure adds TLS. It
@@ -107,15 +113,11 @@ func (servers clientServers) startAll(secure func(net.Listener) net.Listener, fa
 
 // shutDownAll answers the open requests of all servers at the same time.
 func (servers clientServers) shutDownAll(ctx context.Context) error {
-	results := make(chan error, len(servers))
+	var shutdowns errgroup.Group
 	for _, s := range servers {
-		go func() { results <- s.Shutdown(ctx) }()
+		shutdowns.Go(func() error { return s.Shutdown(ctx) })
 	}
-	var problems []error
-	for range servers {
-		problems = append(problems, <-results)
-	}
-	return errors.Join(problems...)
+	return shutdowns.Wait()
 }
 
 func (servers clientServers) closeAll() {
@@ -169,16 +171,10 @@ func (c *optionalTLSConn) Read(b []byte) (int, error) {
 
 // Write implements net.Conn.
 func (c *optionalTLSConn) Write(b []byte) (int, error) {
-	if conn := c.detected.Load(); conn != nil {
-		return (*conn).Write(b)
-	}
-	return c.Conn.Write(b)
+	return (*cmp.Or(c.detected.Load(), &c.Conn)).Write(b)
 }
 
 // Close implements net.Conn.
 func (c *optionalTLSConn) Close() error {
-	if conn := c.detected.Load(); conn != nil {
-		return (*conn).Close()
-	}
-	return c.Conn.Close()
+	return (*cmp.Or(c.detected.Load(), &c.Conn)).Close()
 }

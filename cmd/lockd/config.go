@@ -193,8 +193,8 @@ func (c Config) Validate() error {
 	report := func(setting, format string, args ...any) {
 		problems = append(problems, fmt.Errorf("%s: %s", setting, fmt.Sprintf(format, args...)))
 	}
-	address := func(setting, value string, anyPort, anyHost bool) {
-		if err := checkAddress(value, anyPort, anyHost); err != nil {
+	address := func(setting, value string, isListener bool) {
+		if err := checkAddress(value, isListener); err != nil {
 			report(setting, "%v", err)
 		}
 	}
@@ -205,26 +205,22 @@ func (c Config) Validate() error {
 	if c.DataDir == "" {
 		report("data-dir", "must name a directory")
 	}
-	address("listen", c.Addrs.Listen, true, true)
-	address("peer-listen", c.Addrs.PeerListen, true, true)
+	address("listen", c.Addrs.Listen, true)
+	address("peer-listen", c.Addrs.PeerListen, true)
 	if c.Addrs.ConsulListen != "" {
-		address("consul-listen", c.Addrs.ConsulListen, true, true)
+		address("consul-listen", c.Addrs.ConsulListen, true)
 	}
 	if !api.IsName(c.ConsulNamespace, lease.MaxNamespaceBytes) {
 		report("consul-namespace", "%q is not a namespace: 1 to 128 of A-Z a-z 0-9 . _ -, beginning with a letter or digit", c.ConsulNamespace)
 	}
 	if c.Addrs.AdvertiseListen != "" {
-		address("advertise-listen", c.Addrs.AdvertiseListen, false, false)
+		address("advertise-listen", c.Addrs.AdvertiseListen, false)
 	}
 	if c.Addrs.AdvertisePeer != "" {
-		address("advertise-peer", c.Addrs.AdvertisePeer, false, false)
+		address("advertise-peer", c.Addrs.AdvertisePeer, false)
 	}
-	for _, problem := range c.clusterProblems() {
-		report("cluster", "%s", problem)
-	}
-	for _, problem := range c.joinProblems() {
-		report("join", "%s", problem)
-	}
+	c.checkCluster(report)
+	c.checkJoin(report)
 	if c.Cluster.GroupCount < 1 || c.Cluster.GroupCount > api.MaxGroups {
 		report("groups", "%d is not from 1 to %d", c.Cluster.GroupCount, api.MaxGroups)
 	}
@@ -267,7 +263,7 @@ func (c Config) Validate() error {
 	if _, err := access.ParseInvitation(c.Cluster.Invitation); c.Cluster.Invitation != "" && err != nil {
 		report("invitation", "%v", err)
 	}
-	problems = append(problems, c.peerCertificateProblems()...)
+	c.checkPeerCertificate(report)
 	isEncrypted := c.TLS.Cert != "" && c.TLS.Key != "" || c.servesIssuedCertificate()
 	if c.TLS.Cert == "" && (c.TLS.Key != "" || c.TLS.ClientCA != "" && !isEncrypted) {
 		report("tls-cert", "must name the file with the certificate of tls-key")
@@ -295,54 +291,56 @@ func (c Config) Validate() error {
 	return errors.Join(problems...)
 }
 
-func (c Config) clusterProblems() (problems []string) {
+// reportFunc reports a problem of a setting.
+type reportFunc func(setting, format string, args ...any)
+
+func (c Config) checkCluster(report reportFunc) {
 	if len(c.Cluster.Nodes) == 0 {
-		return nil
+		return
 	}
 	nodeAt := map[string]string{}
 	for _, name := range c.Cluster.Nodes.NodeNames() {
 		addr := c.Cluster.Nodes[name]
 		if !api.IsName(name, api.MaxNodeNameBytes) {
-			problems = append(problems, fmt.Sprintf("%q is not a name", name))
+			report("cluster", "%q is not a name", name)
 		}
-		if err := checkAddress(addr, false, false); err != nil {
-			problems = append(problems, fmt.Sprintf("%s: %v", name, err))
+		if err := checkAddress(addr, false); err != nil {
+			report("cluster", "%s: %v", name, err)
 		}
 		if other, taken := nodeAt[addr]; taken {
-			problems = append(problems, fmt.Sprintf("%s and %s have the same address %s", other, name, addr))
+			report("cluster", "%s and %s have the same address %s", other, name, addr)
 		}
 		nodeAt[addr] = name
 	}
 	own, listed := c.Cluster.Nodes[c.Name]
 	if !listed {
-		return append(problems, fmt.Sprintf("this node, %s, is not among %s", c.Name, strings.Join(c.Cluster.Nodes.NodeNames(), ", ")))
+		report("cluster", "this node, %s, is not among %s", c.Name, strings.Join(c.Cluster.Nodes.NodeNames(), ", "))
+		return
 	}
 	// The common mistake in a cluster on one machine is to forget --peer-listen.
 	if c.Addrs.AdvertisePeer == "" && portOf(own) != portOf(c.Addrs.PeerListen) {
-		problems = append(problems, fmt.Sprintf("the other nodes would connect to %s at %s, but peer-listen is %s; change peer-listen, or set advertise-peer if the addresses differ on purpose",
-			c.Name, own, c.Addrs.PeerListen))
+		report("cluster", "the other nodes would connect to %s at %s, but peer-listen is %s; change peer-listen, or set advertise-peer if the addresses differ on purpose",
+			c.Name, own, c.Addrs.PeerListen)
 	}
-	return problems
 }
 
-func (c Config) joinProblems() (problems []string) {
+func (c Config) checkJoin(report reportFunc) {
 	if len(c.Cluster.JoinAddrs) == 0 {
-		return nil
+		return
 	}
 	if len(c.Cluster.Nodes) > 0 {
-		problems = append(problems, "a node either joins a running cluster or is one of the first of a new one: set join or cluster, not both")
+		report("join", "a node either joins a running cluster or is one of the first of a new one: set join or cluster, not both")
 	}
 	for _, addr := range c.Cluster.JoinAddrs {
 		if strings.Contains(addr, "=") {
-			problems = append(problems, fmt.Sprintf("%q: write the address alone; names are for cluster", addr))
-		} else if err := checkAddress(addr, false, false); err != nil {
-			problems = append(problems, err.Error())
+			report("join", "%q: write the address alone; names are for cluster", addr)
+		} else if err := checkAddress(addr, false); err != nil {
+			report("join", "%v", err)
 		}
 	}
 	if host, _, err := net.SplitHostPort(c.Addrs.PeerListen); err == nil && isWildcard(host) && c.Addrs.AdvertisePeer == "" {
-		problems = append(problems, fmt.Sprintf("other nodes cannot connect to the peer-listen address %s; set advertise-peer", c.Addrs.PeerListen))
+		report("join", "other nodes cannot connect to the peer-listen address %s; set advertise-peer", c.Addrs.PeerListen)
 	}
-	return problems
 }
 
 // advertisedAddrs returns the addresses that others connect to. Its arguments are the

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -93,10 +94,7 @@ func readEnvironment(flags *pflag.FlagSet, environ []string) (configSettings, er
 // readFileSettings reads the file that --config or LOCKD_CONFIG names. It removes
 // LOCKD_CONFIG from env, because it is not a setting of the node.
 func readFileSettings(flags *pflag.FlagSet, env configSettings) (configSettings, error) {
-	path := flags.Lookup(configFlag).Value.String()
-	if path == "" {
-		path = env[configFlag].value
-	}
+	path := cmp.Or(flags.Lookup(configFlag).Value.String(), env[configFlag].value)
 	delete(env, configFlag)
 	if path == "" {
 		return configSettings{}, nil
@@ -105,19 +103,16 @@ func readFileSettings(flags *pflag.FlagSet, env configSettings) (configSettings,
 	if err != nil {
 		return nil, fmt.Errorf("--config: %w", err)
 	}
-	found, err := parseFile(flags, text)
+	found, err := parseFile(flags, path, text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	for name, s := range found {
-		found[name] = configSetting{s.value, path + ": " + s.source}
 	}
 	return found, nil
 }
 
 // parseFile parses a YAML mapping from flag names to values. A list of values may be a
 // YAML list, and cluster a YAML mapping.
-func parseFile(flags *pflag.FlagSet, text []byte) (configSettings, error) {
+func parseFile(flags *pflag.FlagSet, path string, text []byte) (configSettings, error) {
 	var keys map[string]yaml.Node
 	if err := yaml.Unmarshal(text, &keys); err != nil {
 		return nil, err
@@ -136,7 +131,7 @@ func parseFile(flags *pflag.FlagSet, text []byte) (configSettings, error) {
 			problems = append(problems, fmt.Errorf("line %d: %s: %w", node.Line, key, err))
 			continue
 		}
-		found[key] = configSetting{value, key}
+		found[key] = configSetting{value, path + ": " + key}
 	}
 	return found, errors.Join(problems...)
 }

@@ -87,18 +87,18 @@ func (b *ByteSize) Set(text string) error {
 // Type implements pflag.Value.
 func (b *ByteSize) Type() string { return "size" }
 
-// checkAddress checks an address of the form host:port. anyPort allows port 0, and
-// anyHost allows an empty or unspecified host; both make sense only for listening.
-func checkAddress(addr string, anyPort, anyHost bool) error {
+// checkAddress checks an address of the form host:port. Only that of a listener may have port 0,
+// or an empty or unspecified host.
+func checkAddress(addr string, isListener bool) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return fmt.Errorf("%q is not of the form host:port", addr)
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
-	if err != nil || (n == 0 && !anyPort) {
+	if err != nil || (n == 0 && !isListener) {
 		return fmt.Errorf("%q: the port is not a number from 1 to 65535", addr)
 	}
-	if isWildcard(host) && !anyHost {
+	if isWildcard(host) && !isListener {
 		return fmt.Errorf("%q has no host, and other nodes need one to connect to", addr)
 	}
 	return nil

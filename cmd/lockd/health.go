@@ -7,32 +7,17 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"lockd/client"
-	"lockd/cmd/lockd/cli"
 )
 
 // healthTimeout is the time limit of the check. A slower node counts as not ready.
 const healthTimeout = 2 * time.Second
 
-// healthCommand is lockd health: it asks the node with the same configuration whether it
+// checkHealth is lockd health: it asks the node with the same configuration whether it
 // is ready. So the health check of a container needs no arguments and no curl.
-func healthCommand(flags *pflag.FlagSet) cli.RunFunc {
-	c := defaultConfig()
-	c.bindFlags(flags)
-	return func(ctx context.Context, line *cli.Call) error {
-		if err := c.load(line.Flags, os.Environ()); err != nil {
-			return err
-		}
-		return c.checkHealth(ctx, line.Stdout)
-	}
-}
-
-func (c *Config) checkHealth(ctx context.Context, stdout io.Writer) error {
+func checkHealth(ctx context.Context, c Config, stdout, _ io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	addr := c.restURL(localAddress(c.Addrs.Listen))

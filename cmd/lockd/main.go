@@ -56,13 +56,13 @@ func program() *cobra.Command {
 	root.Run = func(*cobra.Command, []string) {}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
-	serve := cli.NewCommand("serve [flags]", "run a node (also the default)", cobra.NoArgs, serveCommand)
+	serve := cli.NewCommand("serve [flags]", "run a node (also the default)", cobra.NoArgs, withConfig(serveNode))
 	serve.Long = "Run a node. Each flag is also an environment variable (--data-dir is LOCKD_DATA_DIR) and a key of the\nfile that --config names."
 	root.AddCommand(serve)
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
 		cli.NewCommand("restore [flags]", "make a new cluster from a backup, or from what is left of one", cobra.NoArgs, restoreCommand),
-		cli.NewCommand("health [flags]", "exit 0 if the node of this configuration is ready", cobra.NoArgs, healthCommand),
+		cli.NewCommand("health [flags]", "exit 0 if the node of this configuration is ready", cobra.NoArgs, withConfig(checkHealth)),
 		&cobra.Command{Use: "version", Short: "print the version", Args: cobra.NoArgs, Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), root.Version) }},
 		&cobra.Command{Use: "man DIRECTORY", Short: "write the man pages into a directory", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
 			syscall.Umask(0o022) // others may read them
@@ -79,7 +79,7 @@ func program() *cobra.Command {
 }
 
 // wantsTimerSlack reports whether a command line serves a node with timer slack. It
-// ignores errors in the configuration, which serveCommand reports.
+// ignores errors in the configuration, which withConfig reports.
 func wantsTimerSlack(args []string) bool {
 	c, flags := defaultConfig(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	c.bindFlags(flags)
@@ -89,7 +89,7 @@ func wantsTimerSlack(args []string) bool {
 	}
 	if path := cmp.Or(flags.Lookup(configFlag).Value.String(), os.Getenv(cli.EnvVariable(configFlag))); path != "" {
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-			return false // a pipe can be read only once, and serveCommand must read it
+			return false // a pipe can be read only once, and withConfig must read it
 		}
 	}
 	return c.load(flags, os.Environ()) == nil && c.TimerSlack

@@ -23,12 +23,10 @@ import (
 // restoreOptions are the flags of lockd restore: the configuration of the new node, and
 // the backup, or the data directories of an earlier cluster.
 type restoreOptions struct {
-	config        Config
-	backupPath    string
-	dataDirs      []string
-	grantPause    time.Duration
-	keepsLeases   bool
-	leaseKeyGrace time.Duration
+	config     Config
+	backupPath string
+	dataDirs   []string
+	sharding.SurvivorsOptions
 }
 
 const (
@@ -43,9 +41,9 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	r := &restoreOptions{config: defaultConfig()}
 	f.StringVar(&r.backupPath, fromFlag, "", "the backup, a `file` that lockd cluster backup has written")
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil, "instead of a backup, the data `directory` of a node that has survived the loss of a majority; repeat the flag for each such node")
-	f.DurationVar(&r.grantPause, "closed-for", 0, "`time` for which no lock is granted, because the last ones may be missing (default: none after a backup, and the longest TTL in use with --"+fromDataDirFlag+")")
-	f.BoolVar(&r.keepsLeases, "keep-leases", false, "with --"+fromDataDirFlag+", restore the leases even if the last entries of the log may be missing: one that lacks its last locks goes on without them")
-	f.DurationVar(&r.leaseKeyGrace, "grace", time.Hour, "`time` for which clients may go on with the leases that they had, once the cluster is served; at least the longest TTL of them")
+	f.DurationVar(&r.GrantPause, "closed-for", 0, "`time` for which no lock is granted, because the last ones may be missing (default: none after a backup, and the longest TTL in use with --"+fromDataDirFlag+")")
+	f.BoolVar(&r.KeepLeases, "keep-leases", false, "with --"+fromDataDirFlag+", restore the leases even if the last entries of the log may be missing: one that lacks its last locks goes on without them")
+	f.DurationVar(&r.LeaseKeyGrace, "grace", time.Hour, "`time` for which clients may go on with the leases that they had, once the cluster is served; at least the longest TTL of them")
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true
@@ -65,13 +63,11 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	logger, logs := newLogger(r.config, stderr, func() {})
 	defer logs.Close()
 	logger = logger.Level(max(logger.GetLevel(), zerolog.WarnLevel))
-	var restored sharding.RestoreSummary
-	var err error
+	restore := r.restoreBackup
 	if len(r.dataDirs) > 0 {
-		restored, err = r.restoreDataDirs(ctx, stdout, logger)
-	} else {
-		restored, err = r.restoreBackup(ctx, stdout, logger)
+		restore = r.restoreDataDirs
 	}
+	restored, err := restore(ctx, stdout, logger)
 	if err != nil {
 		return err
 	}
@@ -97,18 +93,14 @@ func (r *restoreOptions) checkSource() error {
 	switch {
 	case (r.backupPath == "") == (len(r.dataDirs) == 0):
 		return fmt.Errorf("name either a backup with --%s, or data directories with --%s", fromFlag, fromDataDirFlag)
-	case r.keepsLeases && len(r.dataDirs) == 0:
+	case r.KeepLeases && len(r.dataDirs) == 0:
 		return fmt.Errorf("--keep-leases needs --%s", fromDataDirFlag)
-	case r.grantPause != 0 && r.grantPause < time.Second:
+	case r.GrantPause != 0 && r.GrantPause < time.Second:
 		return errors.New("--closed-for: must be at least a second")
 	case len(r.config.Cluster.Nodes) > 1 || len(r.config.Cluster.JoinAddrs) > 0:
 		return errors.New("a restore makes a cluster of this node alone: leave out cluster and join, here and when it is served; the other nodes join it, with empty directories")
 	}
 	return nil
-}
-
-func (r *restoreOptions) choices() sharding.RestoreOptions {
-	return sharding.RestoreOptions{GrantPause: r.grantPause, LeaseKeyGrace: r.leaseKeyGrace}
 }
 
 func (r *restoreOptions) restoreBackup(ctx context.Context, stdout io.Writer, logger zerolog.Logger) (restored sharding.RestoreSummary, err error) {
@@ -122,7 +114,7 @@ func (r *restoreOptions) restoreBackup(ctx context.Context, stdout io.Writer, lo
 		return restored, err
 	}
 	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
-		restored, err = sharding.Restore(ctx, store, c, backup, info.Size(), r.choices())
+		restored, err = sharding.Restore(ctx, store, c, backup, info.Size(), r.RestoreOptions)
 		return err
 	})
 	if err != nil {
@@ -137,22 +129,16 @@ func (r *restoreOptions) restoreBackup(ctx context.Context, stdout io.Writer, lo
 func (r *restoreOptions) restoreDataDirs(ctx context.Context, stdout io.Writer, logger zerolog.Logger) (sharding.RestoreSummary, error) {
 	var survivors sharding.SurvivorsSummary
 	var from []sharding.DataDir
-	defer func() {
-		for _, d := range from {
-			if err := d.Store.Close(); err != nil {
-				logger.Warn().Err(err).Msg("cannot close a data directory")
-			}
-		}
-	}()
 	for _, path := range r.dataDirs {
 		store, err := storage.OpenReadOnly(storage.PebbleConfig{FS: vfs.Default, Dir: path, NewestFormat: lease.Format, OldestFormat: lease.OldestFormat, Logger: logger})
 		if err != nil {
 			return survivors.RestoreSummary, err
 		}
+		defer store.Close() // it was only read
 		from = append(from, sharding.DataDir{Path: path, Store: store})
 	}
 	err := r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
-		survivors, err = sharding.RestoreFromDataDirs(ctx, store, c, from, sharding.SurvivorsOptions{RestoreOptions: r.choices(), KeepLeases: r.keepsLeases})
+		survivors, err = sharding.RestoreFromDataDirs(ctx, store, c, from, r.SurvivorsOptions)
 		return err
 	})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
@@ -20,6 +21,8 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/httpapi"
+	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/metrics"
 	"lockd/sharding"
@@ -34,15 +37,17 @@ const (
 	auditTimeout    = time.Second     // for the last lines of the audit log
 )
 
-// serveCommand is lockd serve.
-func serveCommand(flags *pflag.FlagSet) cli.RunFunc {
-	c := defaultConfig()
-	c.bindFlags(flags)
-	return func(ctx context.Context, line *cli.Call) error {
-		if err := c.load(line.Flags, os.Environ()); err != nil {
-			return err
+// withConfig returns a command that runs with the configuration of a node.
+func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer) error) func(*pflag.FlagSet) cli.RunFunc {
+	return func(flags *pflag.FlagSet) cli.RunFunc {
+		c := defaultConfig()
+		c.bindFlags(flags)
+		return func(ctx context.Context, line *cli.Call) error {
+			if err := c.load(line.Flags, os.Environ()); err != nil {
+				return err
+			}
+			return run(ctx, c, line.Stdout, line.Stderr)
 		}
-		return serveNode(ctx, c, line.Stdout, line.Stderr)
 	}
 }
 
@@ -62,11 +67,17 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer closeAuditLog()
-	certificates, stopCertificates, err := openPeerCertificates(c, logger, m)
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	certificates, err := openPeerCertificates(c, logger, m)
 	if err != nil {
 		return err
 	}
-	defer stopCertificates()
+	if certificates != nil {
+		background.Go(func() { certificates.WatchFiles(ctx) })
+	}
 	files, err := readFileLimits()
 	if err != nil {
 		return err
@@ -92,13 +103,8 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err := c.removeAuthorities(); err != nil {
 		return err
 	}
-	failure := make(chan error, 1) // only the first error is reported
-	fatal := func(err error) {
-		select {
-		case failure <- err:
-		default:
-		}
-	}
+	failure, fatal := context.WithCancelCause(context.Background()) // keeps the first error
+	defer fatal(nil)
 	retired := make(chan struct{})
 	by := nodeSecurity{certificates: certificates, auditLog: auditLog}
 	if c.Secure && len(c.Cluster.JoinAddrs) == 0 {
@@ -115,9 +121,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 	registerMetrics(registry, m, c, node)
-	servers := newClientServers(c, clients, node, auditLog, logger, m, registry)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	servers, restAPI := newClientServers(c, clients, node, auditLog, logger, m, registry)
 	issued, err := c.issuedListenerConfig(node)
 	if err != nil {
 		return err
@@ -127,16 +131,17 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	case certificate != nil:
 		m.AddCertificate("rest", certificate.expiresAt)
 		secure = func(l net.Listener) net.Listener { return tls.NewListener(l, certificate.listenerConfig()) }
-		watched := make(chan struct{})
-		go func() { defer close(watched); certificate.follow(ctx) }()
-		defer func() { cancel(); <-watched }()
+		background.Go(func() { certificate.files.Follow(ctx, certificate.reportFailure) })
 	case c.servesIssuedCertificate():
 		m.AddCertificate("rest", node.Certificates().ExpiresAt)
 	default:
 		secure = func(l net.Listener) net.Listener { return optionalTLSListener{l, issued} }
 	}
 	servers.startAll(secure, fatal)
-	admin := newAdminServer(servers[0].Server)
+	admin := httpapi.NewHTTPServer(restAPI)
+	admin.BaseContext = func(net.Listener) context.Context { // its callers have all rights
+		return access.WithCaller(context.Background(), access.Operator(datadir.AdminSocket))
+	}
 	defer admin.Close()
 	if l := listenForAdmin(c.DataDir, logger); l != nil {
 		go admin.Serve(l) // returns when it is closed; the node works without it
@@ -147,8 +152,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		}
 	}()
 	notifySystemd(daemon.SdNotifyReady, logger)
-	announced := announceNode(ctx, stdout, c, c.restURL(localAddress(rest.Addr().String())), node)
-	defer func() { cancel(); <-announced }()
+	background.Go(func() { announceNode(ctx, stdout, c, c.restURL(localAddress(rest.Addr().String())), node) })
 
 	select {
 	case <-ctx.Done():
@@ -160,11 +164,11 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		stopNode(node, servers, logger)
 		fmt.Fprintf(stdout, "lockd %s was removed from the cluster: its data directory %s is no longer used\n", c.Name, c.DataDir)
 		return nil
-	case err := <-failure:
+	case <-failure.Done():
 		// The node neither transfers its leaderships nor closes the store: after a fatal
 		// error, its state may be wrong, or the disk may refuse writes.
 		servers.closeAll()
-		return err
+		return context.Cause(failure)
 	}
 }
 
@@ -217,10 +221,10 @@ const readyPollInterval = 20 * time.Millisecond
 
 // announceNode prints the URL of the node at once, and an example request when the node
 // is ready. It writes through a logWriter, so that a blocked stdout does not block the
-// node. The returned channel is closed when it has finished, or soon after ctx ends.
-func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, node *sharding.Node) <-chan struct{} {
-	ended := make(chan struct{})
+// node. It returns soon after ctx ends.
+func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, node *sharding.Node) {
 	out := cli.NewLogWriter(stdout, nil, nil)
+	defer out.Close()
 	fmt.Fprintf(out, "lockd %s serves %s\n", c.Name, url)
 	header := ""
 	if c.Secure {
@@ -233,24 +237,17 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 	if c.servesIssuedCertificate() {
 		header = "--cacert " + filepath.Join(c.DataDir, datadir.Authorities) + " " + header
 	}
-	go func() {
-		defer close(ended)
-		defer out.Close()
-		poll := time.NewTicker(readyPollInterval)
-		defer poll.Stop()
-		for len(node.NotReadyGroups()) > 0 {
-			select {
-			case <-poll.C:
-			case <-ctx.Done():
-				return
-			}
+	for len(node.NotReadyGroups()) > 0 {
+		select {
+		case <-time.After(readyPollInterval):
+		case <-ctx.Done():
+			return
 		}
-		fmt.Fprintf(out, "try: curl %s-d '{\"ttl\":\"5m\"}' %s/v1/namespaces/demo/locks/hello/acquire\n", header, url)
-		if v, err := node.DescribeCluster(ctx); err == nil && len(v.Nodes) == 2 {
-			fmt.Fprintln(out, "two nodes tolerate no failure: the second one only has a copy; let a third one join")
-		}
-	}()
-	return ended
+	}
+	fmt.Fprintf(out, "try: curl %s-d '{\"ttl\":\"5m\"}' %s/v1/namespaces/demo/locks/hello/acquire\n", header, url)
+	if v, err := node.DescribeCluster(ctx); err == nil && len(v.Nodes) == 2 {
+		fmt.Fprintln(out, "two nodes tolerate no failure: the second one only has a copy; let a third one join")
+	}
 }
 
 // stopNode stops the node in the reverse order of its start. It does not wait for a step

@@ -88,9 +88,6 @@ func (g *Guard) isSameOrigin(origin, host string) bool {
 
 // hostWithoutPort removes the port, and the brackets of an IPv6 address.
 func hostWithoutPort(host string) string {
-	if host == "" {
-		return ""
-	}
 	u := url.URL{Host: host}
 	return u.Hostname()
 }

@@ -3,6 +3,7 @@ package guard
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -85,7 +86,9 @@ func (u *callerUsage) countRequest(caller string, now time.Time) error {
 	l := u.rates[caller]
 	if l == nil {
 		if len(u.rates) >= u.nextSweep {
-			u.deleteUnusedRates(now)
+			// A full limiter is as good as a new one.
+			maps.DeleteFunc(u.rates, func(_ string, l *rate.Limiter) bool { return l.TokensAt(now) >= float64(most) })
+			u.nextSweep = max(minRateSweep, 2*len(u.rates))
 		}
 		l = rate.NewLimiter(rate.Limit(most), most)
 		u.rates[caller] = l
@@ -96,16 +99,6 @@ func (u *callerUsage) countRequest(caller string, now time.Time) error {
 		return &QuotaError{quota: api.CallerRate, most: most, RetryAfter: delay}
 	}
 	return nil
-}
-
-// deleteUnusedRates deletes the limiters that are as good as new.
-func (u *callerUsage) deleteUnusedRates(now time.Time) {
-	for caller, l := range u.rates {
-		if l.TokensAt(now) >= float64(l.Burst()) {
-			delete(u.rates, caller)
-		}
-	}
-	u.nextSweep = max(minRateSweep, 2*len(u.rates))
 }
 
 // beginWait returns a *QuotaError if too many requests of the caller wait, and errTooManyWaits if

@@ -65,16 +65,12 @@ func isSafeLink(text string) bool {
 }
 
 // moment is a time in the past, for the template "time".
-type moment struct {
-	time.Time
-	now time.Time
-}
+type moment struct{ time.Time }
 
-func elapsedSince(t api.Time) moment { return moment{t.Time, time.Now()} }
+func elapsedSince(t api.Time) moment { return moment(t) }
 
 func millisAgo(millis int64) moment {
-	now := time.Now()
-	return moment{now.Add(-time.Duration(millis) * time.Millisecond), now}
+	return moment{time.Now().Add(-time.Duration(millis) * time.Millisecond)}
 }
 
 // Exact returns the time in UTC.
@@ -84,7 +80,7 @@ func (m moment) Exact() string { return m.UTC().Format("2006-01-02 15:04:05 UTC"
 func (m moment) Machine() string { return m.UTC().Format("2006-01-02T15:04:05Z") }
 
 // Elapsed returns the time since then in words.
-func (m moment) Elapsed() string { return durationInWords(m.now.Sub(m.Time)) }
+func (m moment) Elapsed() string { return durationInWords(time.Since(m.Time)) }
 
 // lastSign is the last sign of life of a client, for the template "sign".
 type lastSign struct {

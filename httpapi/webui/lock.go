@@ -153,10 +153,7 @@ func (p *pages) takeLock(w http.ResponseWriter, r *http.Request) {
 	}
 	delay, err := p.callerFor(r).takeFrom(visitedLock(r), token, form.Get("reason"), form.Get("at_once") != "")
 	if err != nil {
-		refused, ok := err.(*restError)
-		if !ok {
-			panic(err)
-		}
+		refused := err.(*restError) // any other error is a fault of this process, and httpapi logs the panic
 		p.renderLock(w, r, refused.Status, &notice{Class: "bad", Text: refusalInWords(refused)})
 		return
 	}
@@ -178,8 +175,11 @@ func (c restCaller) takeFrom(name api.LockName, token uint64, reason string, atO
 			return 0, err
 		}
 	}
-	request := api.ForceReleaseRequest{Reason: reason, Token: token, LockDelay: delay.String()}
-	return delay, c.post(name.Path()+"/force-release", &request, new(struct{}))
+	body, err := json.Marshal(&api.ForceReleaseRequest{Reason: reason, Token: token, LockDelay: delay.String()})
+	if err == nil {
+		_, err = c.send(c.newRequest(http.MethodPost, name.Path()+"/force-release", bytes.NewReader(body)))
+	}
+	return delay, err
 }
 
 // errHolderHasGone is returned if the lock is no longer held under the token that was shown.

@@ -18,6 +18,7 @@ import (
 	"html/template"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"time"
 
@@ -153,21 +154,6 @@ type restError struct{ api.Problem }
 
 func (e *restError) Error() string { return e.Detail }
 
-// memoryResponse keeps an answer of the REST API.
-type memoryResponse struct {
-	header http.Header
-	status int
-	body   bytes.Buffer
-}
-
-// Header, WriteHeader and Write implement http.ResponseWriter.
-func (m *memoryResponse) Header() http.Header         { return m.header }
-func (m *memoryResponse) WriteHeader(status int)      { m.status = status }
-func (m *memoryResponse) Write(b []byte) (int, error) { return m.body.Write(b) }
-
-// Flush implements http.Flusher, which event streams need.
-func (m *memoryResponse) Flush() {}
-
 // newRequest returns a request with the identity of the visitor: the token, the client certificate,
 // the address and the context, which has the caller of an administrator's socket.
 func (c restCaller) newRequest(method, path string, body io.Reader) *http.Request {
@@ -186,23 +172,16 @@ func (c restCaller) newRequest(method, path string, body io.Reader) *http.Reques
 
 // send returns the answer to a request, or a *restError.
 func (c restCaller) send(r *http.Request) ([]byte, error) {
-	m := memoryResponse{header: make(http.Header), status: http.StatusOK}
-	c.rest.ServeHTTP(&m, r)
-	if m.status == http.StatusOK {
-		return m.body.Bytes(), nil
+	m := httptest.NewRecorder()
+	c.rest.ServeHTTP(m, r)
+	if m.Code == http.StatusOK {
+		return m.Body.Bytes(), nil
 	}
-	refused := &restError{api.Problem{Status: m.status}}
-	if err := json.Unmarshal(m.body.Bytes(), &refused.Problem); err != nil {
-		return nil, fmt.Errorf("%s %s: status %d: %w", r.Method, r.URL.Path, m.status, err)
+	refused := &restError{api.Problem{Status: m.Code}}
+	if err := json.Unmarshal(m.Body.Bytes(), &refused.Problem); err != nil {
+		return nil, fmt.Errorf("%s %s: status %d: %w", r.Method, r.URL.Path, m.Code, err)
 	}
 	return nil, refused
-}
-
-func decodeAnswer(body []byte, err error, answer any) error {
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(body, answer)
 }
 
 func (c restCaller) get(path string, query url.Values, answer any) error {
@@ -210,14 +189,8 @@ func (c restCaller) get(path string, query url.Values, answer any) error {
 		path += "?" + query.Encode()
 	}
 	body, err := c.send(c.newRequest(http.MethodGet, path, http.NoBody))
-	return decodeAnswer(body, err, answer)
-}
-
-func (c restCaller) post(path string, request, answer any) error {
-	encoded, err := json.Marshal(request)
 	if err != nil {
 		return err
 	}
-	body, err := c.send(c.newRequest(http.MethodPost, path, bytes.NewReader(encoded)))
-	return decodeAnswer(body, err, answer)
+	return json.Unmarshal(body, answer)
 }

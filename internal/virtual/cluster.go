@@ -20,7 +20,7 @@ type virtualCluster struct {
 	t               testing.TB
 	network         *virtualNetwork
 	nodes           []*virtualNode
-	groupCount      int
+	initialMembers  []routing.Member
 	clusterLogs     *clusterLogs
 	endingProcesses sync.WaitGroup // processes that have crashed, while their goroutines end
 }
@@ -29,10 +29,11 @@ type virtualCluster struct {
 // when it is ready. The test must run in a bubble, and closes the cluster at its end.
 func newVirtualCluster(t testing.TB) *virtualCluster {
 	t.Helper()
-	c := &virtualCluster{t: t, network: newVirtualNetwork(), groupCount: 3, clusterLogs: &clusterLogs{}}
+	c := &virtualCluster{t: t, network: newVirtualNetwork(), clusterLogs: &clusterLogs{}}
 	const size = 3
 	for i := range size {
-		c.nodes = append(c.nodes, &virtualNode{name: fmt.Sprintf("n%d", i+1), cluster: c, disk: newVirtualDisk(memstore.New())})
+		c.nodes = append(c.nodes, &virtualNode{name: fmt.Sprintf("n%d", i+1), cluster: c, disk: &virtualDisk{Store: memstore.New()}})
+		c.initialMembers = append(c.initialMembers, routing.Member{Name: c.nodes[i].name, PeerAddr: c.nodes[i].name + peerPort})
 	}
 	t.Cleanup(c.closeCluster)
 	for _, n := range c.nodes {
@@ -40,14 +41,6 @@ func newVirtualCluster(t testing.TB) *virtualCluster {
 	}
 	c.awaitReady(10 * time.Second)
 	return c
-}
-
-func (c *virtualCluster) initialMembers() []routing.Member {
-	var members []routing.Member
-	for _, n := range c.nodes {
-		members = append(members, routing.Member{Name: n.name, PeerAddr: n.name + peerPort})
-	}
-	return members
 }
 
 // closeCluster ends all processes and waits for all goroutines. It reports a fatal error

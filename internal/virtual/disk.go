@@ -1,7 +1,8 @@
 package virtual
 
 import (
-	"sync"
+	"cmp"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -14,19 +15,14 @@ import (
 type virtualDisk struct {
 	*memstore.Store
 
-	mu            sync.Mutex
-	syncTime      time.Duration
-	hungUntil     chan struct{} // nil: syncs do not hang; else they wait until it is closed
-	nextSyncFails bool
+	syncTime      atomic.Int64                  // a time.Duration; 0: usualSyncTime
+	hungUntil     atomic.Pointer[chan struct{}] // nil: syncs do not hang; else they wait until it is closed
+	nextSyncFails atomic.Bool
 	lostWrites    int // of all processes so far, in power losses
 }
 
 // usualSyncTime is the normal duration of an fsync.
 const usualSyncTime = 500 * time.Microsecond
-
-func newVirtualDisk(store *memstore.Store) *virtualDisk {
-	return &virtualDisk{Store: store, syncTime: usualSyncTime}
-}
 
 // Write implements storage.Store. A power loss during the fsync may lose the changes.
 func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
@@ -36,13 +32,10 @@ func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
 	if err := d.WriteUnsynced(writes); err != nil {
 		return err
 	}
-	d.mu.Lock()
-	took, hung, fails := d.syncTime, d.hungUntil, d.nextSyncFails
-	d.nextSyncFails = false
-	d.mu.Unlock()
-	time.Sleep(took)
+	hung, fails := d.hungUntil.Load(), d.nextSyncFails.Swap(false)
+	time.Sleep(cmp.Or(time.Duration(d.syncTime.Load()), usualSyncTime))
 	if hung != nil {
-		<-hung
+		<-*hung
 	}
 	if fails {
 		return syscall.EIO
@@ -51,34 +44,19 @@ func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
 }
 
 // delaySyncs makes every fsync take this time from now on.
-func (d *virtualDisk) delaySyncs(t time.Duration) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.syncTime = t
-}
+func (d *virtualDisk) delaySyncs(t time.Duration) { d.syncTime.Store(int64(t)) }
 
 // hangSyncs makes every fsync wait until resumeSyncs is called.
-func (d *virtualDisk) hangSyncs() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.hungUntil = make(chan struct{})
-}
+func (d *virtualDisk) hangSyncs() { d.hungUntil.Store(new(make(chan struct{}))) }
 
 func (d *virtualDisk) resumeSyncs() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.hungUntil != nil {
-		close(d.hungUntil)
-		d.hungUntil = nil
+	if hung := d.hungUntil.Swap(nil); hung != nil {
+		close(*hung)
 	}
 }
 
 // failNextSync makes the next fsync fail.
-func (d *virtualDisk) failNextSync() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.nextSyncFails = true
-}
+func (d *virtualDisk) failNextSync() { d.nextSyncFails.Store(true) }
 
 // diskAfterCrash returns the disk for the next process. A power loss destroys all unsynced
 // writes.
@@ -87,7 +65,5 @@ func (d *virtualDisk) diskAfterCrash(powerLoss bool) *virtualDisk {
 	if powerLoss {
 		lost = d.UnsyncedChanges()
 	}
-	next := newVirtualDisk(d.Crash(d.UnsyncedChanges() - lost))
-	next.lostWrites = d.lostWrites + lost
-	return next
+	return &virtualDisk{Store: d.Crash(d.UnsyncedChanges() - lost), lostWrites: d.lostWrites + lost}
 }

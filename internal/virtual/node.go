@@ -10,6 +10,7 @@ import (
 
 	"lockd/consensus/transport"
 	"lockd/httpapi"
+	"lockd/httpapi/guard"
 	"lockd/sharding"
 	"lockd/sharding/systemgroup"
 )
@@ -42,9 +43,8 @@ type nodeProcess struct {
 	clusterNode      *sharding.Node
 	restAPI          *httpapi.Server
 	httpServer       *http.Server
-	serverConns      sync.WaitGroup // one for each open connection
+	serverConns      sync.WaitGroup // one for the listener, and one for each open connection
 	fatalError       chan error     // gets the error with which a real process would exit
-	serverEnded      chan struct{}  // closed when httpServer has ended
 }
 
 // startProcess starts a process. The node is not ready yet when startProcess returns.
@@ -53,7 +53,7 @@ func (n *virtualNode) startProcess() {
 	// All processes start at a multiple of the heartbeat interval. This is the worst case
 	// for elections, so nodes must not tick at the same moments.
 	time.Sleep(heartbeatInterval - time.Duration(time.Now().UnixNano())%heartbeatInterval)
-	p := &nodeProcess{networkInterface: c.network.attachHost(n.name), disk: n.disk, fatalError: make(chan error, 1), serverEnded: make(chan struct{})}
+	p := &nodeProcess{networkInterface: c.network.attachHost(n.name), disk: n.disk, fatalError: make(chan error, 1)}
 	fatal := func(err error) {
 		select {
 		case p.fatalError <- err:
@@ -64,7 +64,7 @@ func (n *virtualNode) startProcess() {
 	var err error
 	p.clusterNode, err = sharding.Open(context.Background(), sharding.Config{
 		Name: n.name, Hello: transport.Hello{Listen: n.name + restPort, PeerListen: n.name + peerPort, Version: "virtual"},
-		Cluster:  systemgroup.Config{InitialMembers: c.initialMembers(), GroupCount: c.groupCount},
+		Cluster:  systemgroup.Config{InitialMembers: c.initialMembers, GroupCount: 3},
 		Listener: p.networkInterface.listen(n.name + peerPort), Dialer: p.networkInterface.dial,
 		Store: n.disk, Heartbeat: heartbeatInterval, ElectionTimeout: electionTimeout, SnapshotBytes: snapshotBytes,
 		Fatal: fatal, Logger: log,
@@ -72,7 +72,7 @@ func (n *virtualNode) startProcess() {
 	if err != nil {
 		c.t.Fatalf("%s: %v", n.name, err)
 	}
-	p.restAPI = httpapi.New(httpapi.Config{Logger: log, AllowedHosts: []string{n.name}}, p.clusterNode)
+	p.restAPI = httpapi.New(httpapi.Config{Config: guard.Config{Logger: log, AllowedHosts: []string{n.name}}}, p.clusterNode)
 	p.httpServer = httpapi.NewHTTPServer(p.restAPI)
 	p.httpServer.ConnState = func(_ net.Conn, state http.ConnState) {
 		switch state {
@@ -83,10 +83,7 @@ func (n *virtualNode) startProcess() {
 		}
 	}
 	rest := p.networkInterface.listen(n.name + restPort)
-	go func() {
-		defer close(p.serverEnded)
-		_ = p.httpServer.Serve(rest) // ends when the process closes its listener
-	}()
+	p.serverConns.Go(func() { _ = p.httpServer.Serve(rest) }) // ends when the process closes its listener
 	n.process.Store(p)
 }
 
@@ -108,7 +105,6 @@ func (p *nodeProcess) closeProcess() {
 	p.disk.resumeSyncs()
 	p.restAPI.Drain()
 	p.httpServer.Close()
-	<-p.serverEnded
 	_ = p.clusterNode.Close() // an error after the crash has no meaning
 	p.serverConns.Wait()
 }

@@ -129,11 +129,8 @@ func (c *accessCall) showNewToken(ctx context.Context, path string, body any) er
 	})
 }
 
-// adminTokenTTL is the TTL of tokens for which none is given.
-const adminTokenTTL = 90 * 24 * time.Hour
-
 func (c *accessCall) newTokenRequest(name string, rules ...string) *api.NewTokenRequest {
-	return &api.NewTokenRequest{Name: name, Rules: rules, TTL: cmp.Or(c.ttl, adminTokenTTL).String()}
+	return &api.NewTokenRequest{Name: name, Rules: rules, TTL: cmp.Or(c.ttl, access.DefaultTokenTTL).String()}
 }
 
 func (c *accessCall) createToken(ctx context.Context) error {

@@ -179,6 +179,14 @@ func writeTable(out io.Writer, headings string, rows [][]string) {
 	w.Flush()
 }
 
+// writeSection writes an empty line and a table, if the table has rows.
+func writeSection(out io.Writer, headings string, rows [][]string) {
+	if len(rows) > 0 {
+		fmt.Fprintln(out)
+		writeTable(out, headings, rows)
+	}
+}
+
 // writeMore ends a list that lacks n items.
 func writeMore(out io.Writer, n int) {
 	if n > 0 {

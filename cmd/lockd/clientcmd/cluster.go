@@ -33,7 +33,7 @@ func clusterCommand() *cobra.Command {
 	remove.Flags().BoolVar(&c.force, "force", false, "even if too few nodes remain for the replicas of a group, or a group would lose its quorum")
 	drain := c.change("drain NODE", "move all replicas off a node, which stays a member of the cluster", cobra.ExactArgs(1), c.drainNode)
 	drain.Flags().BoolVar(&c.undo, "undo", false, "cancel an earlier drain, so that the node gets replicas again")
-	reset := c.verb("reset GROUP", "replace a data group that has lost its majority for good by an empty one", cobra.ExactArgs(1), c.resetGroup)
+	reset := c.verb("reset GROUP", "replace a data group that has lost its majority for good by an empty one", cobra.ExactArgs(1), c.withGroup(c.resetGroup))
 	reset.Flags().BoolVar(&c.wait, "wait", true, "wait until the change is done; --wait=false prints its id at once")
 	reset.Flags().StringSliceVar(&c.lostNodes, "lost", nil, "the `nodes` that never run again, as n2,n3")
 	reset.Flags().DurationVar(&c.closedFor, "closed-for", 0, "the `time` until the namespaces are served again (default: the longest TTL in use)")
@@ -41,7 +41,7 @@ func clusterCommand() *cobra.Command {
 	groups := c.verb("groups", "show the groups", cli.NoArgs, c.showGroups)
 	groups.AddCommand(
 		c.change("add NUMBER", "add data groups, which get their share of the namespaces", cobra.ExactArgs(1), c.addGroups),
-		c.change("remove GROUP", "move the namespaces of a data group to the others and remove it", cobra.ExactArgs(1), c.removeGroup),
+		c.change("remove GROUP", "move the namespaces of a data group to the others and remove it", cobra.ExactArgs(1), c.withGroup(c.removeGroup)),
 		reset)
 	cmd.AddCommand(
 		c.verb("status", "show nodes, groups and moves (also the default)", cli.NoArgs, c.showStatus),
@@ -50,7 +50,7 @@ func clusterCommand() *cobra.Command {
 		c.change("weight NODE NUMBER", "give a node more replicas than others, or fewer; each begins with 1", cobra.ExactArgs(2), c.setWeight),
 		c.change("replicas NUMBER", "change how many replicas each group has", cobra.ExactArgs(1), c.setReplicas),
 		groups,
-		c.verb("leader GROUP NODE", "make a node the leader of a group; the system group is 0", cobra.ExactArgs(2), c.transferLeadership),
+		c.verb("leader GROUP NODE", "make a node the leader of a group; the system group is 0", cobra.ExactArgs(2), c.withGroup(c.transferLeadership)),
 		c.verb("moves", "show the moves of namespaces under way", cli.NoArgs, c.showMoves),
 		c.verb("backup FILE", "write all locks and leases into an archive, for lockd restore", cobra.ExactArgs(1), c.downloadBackup),
 		c.verb("changes [CHANGE]", "show the changes queued, running and ended, or one", cobra.MaximumNArgs(1), c.showChanges),

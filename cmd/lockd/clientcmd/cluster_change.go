@@ -52,27 +52,22 @@ func (c *clusterCall) submitNumber(ctx context.Context, method, path, member, te
 	return c.submitChange(ctx, method, path, map[string]uint64{member: number})
 }
 
-func (c *clusterCall) removeGroup(ctx context.Context) error {
-	group, err := parseGroupNumber(c.Args[0])
-	if err != nil {
-		return err
-	}
+func (c *clusterCall) removeGroup(ctx context.Context, group uint64) error {
 	return c.submitChange(ctx, http.MethodDelete, "/v1/cluster/groups/"+formatNumber(group), nil)
 }
 
-func parseGroupNumber(text string) (uint64, error) {
-	group, err := strconv.ParseUint(text, 10, 53)
-	if err != nil {
-		return 0, cli.Usagef("%q is not the number of a group; lockd cluster groups shows them", text)
+// withGroup returns a verb whose first argument is the number of a group.
+func (c *clusterCall) withGroup(run func(ctx context.Context, group uint64) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		group, err := strconv.ParseUint(c.Args[0], 10, 53)
+		if err != nil {
+			return cli.Usagef("%q is not the number of a group; lockd cluster groups shows them", c.Args[0])
+		}
+		return run(ctx, group)
 	}
-	return group, nil
 }
 
-func (c *clusterCall) transferLeadership(ctx context.Context) error {
-	group, err := parseGroupNumber(c.Args[0])
-	if err != nil {
-		return err
-	}
+func (c *clusterCall) transferLeadership(ctx context.Context, group uint64) error {
 	node := c.Args[1]
 	r := client.Request{Method: http.MethodPost, Path: "/v1/cluster/groups/" + formatNumber(group) + "/leader", Body: map[string]string{"node": node}}
 	return show(ctx, &c.call, r, func(out io.Writer, _ *api.GroupLeader) { fmt.Fprintf(out, "%s leads group %d\n", node, group) })
@@ -144,7 +139,7 @@ const (
 // interrupted, the change continues, and the error says so.
 func (c *clusterCall) followChange(ctx context.Context, id string, others []string) error {
 	c.addNodes(others...)
-	show := newChangeProgress(c.Stderr)
+	show := &changeProgress{output: c.Stderr, isTerminal: cli.IsTerminal(c.Stderr)}
 	v, answer, err := c.pollChange(ctx, id, show)
 	show.clearLine()
 	hint := fmt.Sprintf("\"lockd cluster wait %[1]s\" waits for it again, \"lockd cluster cancel %[1]s\" cancels it", cli.SanitizeText(id))
@@ -217,34 +212,24 @@ func writePlan(out io.Writer, p *api.Plan) {
 		return
 	}
 	fmt.Fprintf(out, "%d of %s would move\n", p.Namespaces.Moved, countedNoun(p.Namespaces.Total, "namespace", "namespaces"))
-	section := func(headings string, rows [][]string) {
-		if len(rows) > 0 {
-			fmt.Fprintln(out)
-			writeTable(out, headings, rows)
-		}
-	}
 	var moves, replicas, leaders [][]string
 	for _, m := range p.Moves {
 		moves = append(moves, []string{formatNumber(m.From), formatNumber(m.To), formatNumber(m.Namespaces)})
 	}
-	section("FROM TO NAMESPACES", moves)
+	writeSection(out, "FROM TO NAMESPACES", moves)
 	for _, r := range p.Replicas {
 		replicas = append(replicas, []string{formatNumber(r.Group), string(r.Action), r.Node})
 	}
-	section("GROUP REPLICA NODE", replicas)
+	writeSection(out, "GROUP REPLICA NODE", replicas)
 	for _, l := range p.Leaders {
 		leaders = append(leaders, []string{formatNumber(l.Group), l.From, l.To})
 	}
-	section("GROUP LEADER NEXT", leaders)
+	writeSection(out, "GROUP LEADER NEXT", leaders)
 }
 
 // resetGroup replaces a group that has lost its majority. It prints the consequences before
 // and after, because lockd cannot check that a lost node never runs again.
-func (c *clusterCall) resetGroup(ctx context.Context) error {
-	group, err := parseGroupNumber(c.Args[0])
-	if err != nil {
-		return err
-	}
+func (c *clusterCall) resetGroup(ctx context.Context, group uint64) error {
 	lost := strings.Join(c.lostNodes, ", ")
 	warning := fmt.Sprintf("Switch %s off for good: a majority that is only cut off goes on granting locks, and so will the new group.", lost)
 	switch {

@@ -19,10 +19,6 @@ type changeProgress struct {
 	lastWrittenAt time.Time
 }
 
-func newChangeProgress(out io.Writer) *changeProgress {
-	return &changeProgress{output: out, isTerminal: cli.IsTerminal(out)}
-}
-
 const plainLineInterval = time.Second
 
 func (p *changeProgress) showChange(c *api.Change) {

@@ -129,19 +129,13 @@ func writeLock(out io.Writer, l *api.LockState) {
 		}
 		rows = append(rows, []string{h.Owner, elapsedSince(h.AcquiredAt), expires, formatNumber(h.Token), h.LeaseID, metadataText(h.Metadata)})
 	}
-	if len(rows) > 0 {
-		fmt.Fprintln(out)
-		writeTable(out, "HOLDER SINCE EXPIRES-IN TOKEN LEASE METADATA", rows)
-	}
+	writeSection(out, "HOLDER SINCE EXPIRES-IN TOKEN LEASE METADATA", rows)
 	writeMore(out, l.HoldersCount-len(l.Holders))
 	rows = nil
 	for _, w := range l.Queue {
 		rows = append(rows, []string{w.Owner, formatNumber(uint64(w.Position)), string(w.Mode), w.LeaseID, metadataText(w.Metadata)})
 	}
-	if len(rows) > 0 {
-		fmt.Fprintln(out)
-		writeTable(out, "WAITING POSITION MODE LEASE METADATA", rows)
-	}
+	writeSection(out, "WAITING POSITION MODE LEASE METADATA", rows)
 	writeMore(out, l.QueueLength-len(l.Queue))
 }
 

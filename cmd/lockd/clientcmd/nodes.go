@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"cmp"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -91,14 +92,11 @@ func (o *nodeOptions) useLocalNode() {
 
 // isElsewhere reports whether a node is not certainly on this machine.
 func isElsewhere(addr string) bool {
-	_, host, hasScheme := strings.Cut(addr, "://")
-	if !hasScheme {
-		host = addr
+	if !strings.Contains(addr, "://") {
+		addr = "http://" + addr
 	}
-	if name, _, err := net.SplitHostPort(strings.TrimRight(host, "/")); err == nil {
-		host = name
-	}
-	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+	u, err := url.Parse(addr)
+	return err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()
 }
 
 // localNodeFile returns the path of a file in the data directory of a node on this machine, if

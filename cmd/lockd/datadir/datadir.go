@@ -3,6 +3,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -25,10 +26,7 @@ const (
 // Find returns the data directory of a node that was started with the same environment in the
 // same directory.
 func Find() string {
-	if dir := os.Getenv("LOCKD_DATA_DIR"); dir != "" {
-		return dir
-	}
-	return Default
+	return cmp.Or(os.Getenv("LOCKD_DATA_DIR"), Default)
 }
 
 // WriteAdminToken replaces the admin token of a data directory, which need not exist yet.
