@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,7 +26,8 @@ type virtualNetwork struct {
 	hostsWithoutPower map[string]bool
 	routesChanged     chan struct{} // closed and replaced at every change of a route or a host
 	listeners         map[string]*virtualListener
-	openConns         map[*virtualConn]bool
+	lifetime          context.Context // of all interfaces, listeners and connections
+	endLifetime       context.CancelFunc
 	runningStreams    sync.WaitGroup
 }
 
@@ -39,13 +41,14 @@ type routeCondition struct {
 }
 
 func newVirtualNetwork() *virtualNetwork {
-	return &virtualNetwork{
+	n := &virtualNetwork{
 		routeConditions:   make(map[networkRoute]routeCondition),
 		hostsWithoutPower: make(map[string]bool),
 		routesChanged:     make(chan struct{}),
 		listeners:         make(map[string]*virtualListener),
-		openConns:         make(map[*virtualConn]bool),
 	}
+	n.lifetime, n.endLifetime = context.WithCancel(context.Background())
+	return n
 }
 
 // setCondition changes the condition of one direction.
@@ -99,36 +102,20 @@ func (n *virtualNetwork) closeNetwork() {
 	clear(n.hostsWithoutPower)
 	n.mu.Unlock()
 	n.healRoutes()
-	n.closeConns(func(*virtualConn) bool { return true })
+	n.endLifetime()
 	n.runningStreams.Wait()
-}
-
-func (n *virtualNetwork) closeConns(isChosen func(*virtualConn) bool) {
-	var chosen []*virtualConn
-	n.mu.Lock()
-	for c := range n.openConns {
-		if isChosen(c) {
-			chosen = append(chosen, c)
-		}
-	}
-	n.mu.Unlock()
-	for _, c := range chosen {
-		c.Close()
-	}
 }
 
 // networkInterface connects one process to the network.
 type networkInterface struct {
-	network    *virtualNetwork
-	host       string
-	isDetached bool // guarded by network.mu
-	hasPower   bool // guarded by network.mu
+	network      *virtualNetwork
+	host         string
+	lifetime     context.Context // of its listeners and connections
+	endLifetime  context.CancelFunc
+	hasLostPower atomic.Bool
 }
 
-var (
-	errHostDown = errors.New("network is down")
-	errRefused  = errors.New("connection refused")
-)
+var errRefused = errors.New("connection refused")
 
 // attachHost connects a new process, and gives its host power.
 func (n *virtualNetwork) attachHost(host string) *networkInterface {
@@ -136,32 +123,25 @@ func (n *virtualNetwork) attachHost(host string) *networkInterface {
 	defer n.mu.Unlock()
 	delete(n.hostsWithoutPower, host)
 	n.announceChange()
-	return &networkInterface{network: n, host: host, hasPower: true}
+	lifetime, end := context.WithCancel(n.lifetime)
+	return &networkInterface{network: n, host: host, lifetime: lifetime, endLifetime: end}
 }
 
 // detachHost disconnects the process for good. The connections of a killed process break
 // at once. After a power loss, their far ends notice nothing until the host is attached
 // again.
 func (c *networkInterface) detachHost(powerLoss bool) {
-	n := c.network
-	n.mu.Lock()
-	c.isDetached, c.hasPower = true, !powerLoss
-	if powerLoss {
-		n.hostsWithoutPower[c.host] = true
-	}
-	for addr, l := range n.listeners {
-		if l.networkInterface == c {
-			delete(n.listeners, addr)
-			close(l.closedChannel)
-		}
-	}
-	n.mu.Unlock()
-	n.closeConns(func(end *virtualConn) bool { return end.networkInterface == c })
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
+	c.network.hostsWithoutPower[c.host] = powerLoss
+	c.hasLostPower.Store(powerLoss)
+	c.endLifetime()
 }
 
 // listen opens an address of this host, such as "n1:80".
 func (c *networkInterface) listen(addr string) net.Listener {
-	l := &virtualListener{networkInterface: c, addr: hostAddress(addr), acceptQueue: make(chan net.Conn), closedChannel: make(chan struct{})}
+	l := &virtualListener{networkInterface: c, addr: hostAddress(addr), acceptQueue: make(chan net.Conn)}
+	l.lifetime, l.endLifetime = context.WithCancel(c.lifetime)
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
 	c.network.listeners[addr] = l
@@ -188,17 +168,16 @@ func (c *networkInterface) dial(ctx context.Context, addr string) (net.Conn, err
 	n.mu.Lock()
 	l := n.listeners[addr]
 	n.mu.Unlock()
-	if l == nil {
+	if l == nil || l.lifetime.Err() != nil || c.lifetime.Err() != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, errRefused)
 	}
-	near, far := n.newConnPair(c, l.networkInterface, hostAddress(addr))
-	if near == nil {
-		return nil, fmt.Errorf("dial %s: %w", addr, errHostDown)
-	}
+	nearRead, nearWrite := net.Pipe()
+	farRead, farWrite := net.Pipe()
+	near, far := c.newConn(host, nearRead, farWrite), l.networkInterface.newConn(c.host, farRead, nearWrite)
 	select {
 	case l.acceptQueue <- far:
 		return near, nil
-	case <-l.closedChannel:
+	case <-l.lifetime.Done():
 		err = fmt.Errorf("dial %s: %w", addr, errRefused)
 	case <-ctx.Done():
 		err = ctx.Err()
@@ -208,24 +187,13 @@ func (c *networkInterface) dial(ctx context.Context, addr string) (net.Conn, err
 	return nil, err
 }
 
-// newConnPair creates the two ends of a connection. It returns nil if a process has been
-// detached.
-func (n *virtualNetwork) newConnPair(from, to *networkInterface, addr hostAddress) (near, far *virtualConn) {
-	nearRead, nearWrite := net.Pipe()
-	farRead, farWrite := net.Pipe()
-	near = &virtualConn{Conn: nearRead, networkInterface: from, route: networkRoute{from.host, to.host}, farPipe: farWrite, localAddr: hostAddress(from.host), remoteAddr: addr}
-	far = &virtualConn{Conn: farRead, networkInterface: to, route: networkRoute{to.host, from.host}, farPipe: nearWrite, localAddr: addr, remoteAddr: hostAddress(from.host)}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if from.isDetached || to.isDetached {
-		return nil, nil
-	}
-	for _, c := range []*virtualConn{near, far} {
-		c.segments, c.closed = make(chan streamSegment, maxSegmentsInTransit), make(chan struct{})
-		n.openConns[c] = true
-		n.runningStreams.Go(c.deliverSegments)
-	}
-	return near, far
+// newConn creates one end of a connection with a host.
+func (c *networkInterface) newConn(host string, ownPipe, farPipe net.Conn) *virtualConn {
+	conn := &virtualConn{Conn: ownPipe, networkInterface: c, route: networkRoute{c.host, host}, farPipe: farPipe, segments: make(chan streamSegment, maxSegmentsInTransit)}
+	conn.lifetime, conn.endLifetime = context.WithCancel(c.lifetime)
+	context.AfterFunc(conn.lifetime, func() { ownPipe.Close() })
+	c.network.runningStreams.Go(conn.deliverSegments)
+	return conn
 }
 
 // maxSegmentsInTransit bounds the data that a connection has sent and that has not arrived.
@@ -235,13 +203,12 @@ const maxSegmentsInTransit = 4096
 // virtualConn is one end of a connection. It reads from a pipe, which the other end fills.
 type virtualConn struct {
 	net.Conn
-	networkInterface      *networkInterface
-	route                 networkRoute // to the other end
-	segments              chan streamSegment
-	farPipe               net.Conn // from which the other end reads
-	closed                chan struct{}
-	once                  sync.Once
-	localAddr, remoteAddr hostAddress
+	networkInterface *networkInterface
+	route            networkRoute // to the other end
+	segments         chan streamSegment
+	farPipe          net.Conn // from which the other end reads
+	lifetime         context.Context
+	endLifetime      context.CancelFunc
 }
 
 // streamSegment is the data of one Write.
@@ -251,31 +218,24 @@ type streamSegment struct {
 }
 
 func (c *virtualConn) Write(b []byte) (int, error) {
-	select {
-	case <-c.closed:
+	if c.lifetime.Err() != nil {
 		return 0, net.ErrClosed
-	default:
 	}
 	select {
 	case c.segments <- streamSegment{slices.Clone(b), c.networkInterface.network.arrivalTime(c.route)}:
 		return len(b), nil
-	case <-c.closed:
+	case <-c.lifetime.Done():
 		return 0, net.ErrClosed
 	}
 }
 
-func (c *virtualConn) LocalAddr() net.Addr              { return c.localAddr }
-func (c *virtualConn) RemoteAddr() net.Addr             { return c.remoteAddr }
+func (c *virtualConn) LocalAddr() net.Addr              { return hostAddress(c.route.from) }
+func (c *virtualConn) RemoteAddr() net.Addr             { return hostAddress(c.route.to) }
 func (c *virtualConn) SetWriteDeadline(time.Time) error { return nil } // Close ends a Write that waits
 func (c *virtualConn) SetDeadline(t time.Time) error    { return c.Conn.SetReadDeadline(t) }
 
 func (c *virtualConn) Close() error {
-	c.once.Do(func() {
-		close(c.closed)
-		c.networkInterface.network.mu.Lock()
-		defer c.networkInterface.network.mu.Unlock()
-		delete(c.networkInterface.network.openConns, c)
-	})
+	c.endLifetime()
 	return c.Conn.Close()
 }
 
@@ -286,7 +246,7 @@ func (c *virtualConn) deliverSegments() {
 		select {
 		case s := <-c.segments:
 			c.deliver(s)
-		case <-c.closed:
+		case <-c.lifetime.Done():
 			if len(c.segments) == 0 {
 				c.deliver(streamSegment{arrivesAt: c.networkInterface.network.arrivalTime(c.route)})
 				c.farPipe.Close()
@@ -302,10 +262,7 @@ func (c *virtualConn) deliver(s streamSegment) {
 	n := c.networkInterface.network
 	time.Sleep(time.Until(s.arrivesAt))
 	_ = n.awaitRoute(context.Background(), c.route)
-	n.mu.Lock()
-	hasPower := c.networkInterface.hasPower
-	n.mu.Unlock()
-	if hasPower && len(s.data) > 0 {
+	if !c.networkInterface.hasLostPower.Load() && len(s.data) > 0 {
 		_, _ = c.farPipe.Write(s.data) // fails if the other end is closed
 	}
 }
@@ -315,26 +272,21 @@ type virtualListener struct {
 	networkInterface *networkInterface
 	addr             hostAddress
 	acceptQueue      chan net.Conn
-	closedChannel    chan struct{}
+	lifetime         context.Context
+	endLifetime      context.CancelFunc
 }
 
 func (l *virtualListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.acceptQueue:
 		return c, nil
-	case <-l.closedChannel:
+	case <-l.lifetime.Done():
 		return nil, net.ErrClosed
 	}
 }
 
 func (l *virtualListener) Close() error {
-	n := l.networkInterface.network
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.listeners[l.addr.String()] == l {
-		delete(n.listeners, l.addr.String())
-		close(l.closedChannel)
-	}
+	l.endLifetime()
 	return nil
 }
 
