@@ -169,12 +169,6 @@ func (r *queuedRequest) waitTimer(w *trackedAttempt) TimerChange {
 	return r.waitTimerFor(r.anchorLock(), w)
 }
 
-// dependsOnHolds reports whether the lease already held one of the locks when the request
-// came.
-func (r *queuedRequest) dependsOnHolds() bool {
-	return slices.ContainsFunc(r.requestedLocks, func(w requestedLock) bool { return !w.needsGrant })
-}
-
 // isPrepare reports whether the request gets intents instead of holders.
 func (r *queuedRequest) isPrepare() bool { return r.transactionID != (TransactionID{}) }
 
@@ -191,8 +185,8 @@ func (r *queuedRequest) newQueueEntry(w *requestedLock) *lockEntry {
 }
 
 func (s *State) queuedRequest(arrival uint64) *queuedRequest {
-	s.lookupKeys.queuedRequest.arrivalNumber = arrival
-	r, _ := s.queuedRequests.Get(&s.lookupKeys.queuedRequest)
+	s.scratch.lookupKeys.queuedRequest.arrivalNumber = arrival
+	r, _ := s.queuedRequests.Get(&s.scratch.lookupKeys.queuedRequest)
 	return r
 }
 

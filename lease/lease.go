@@ -157,8 +157,8 @@ func (s *State) liveLease(id ID) *lease {
 
 // leaseRecord returns a lease that may have ended, or nil.
 func (s *State) leaseRecord(id ID) *lease {
-	s.lookupKeys.lease.id = id
-	l, _ := s.leases.Get(&s.lookupKeys.lease)
+	s.scratch.lookupKeys.lease.id = id
+	l, _ := s.leases.Get(&s.scratch.lookupKeys.lease)
 	return l
 }
 

@@ -64,8 +64,8 @@ type lockRecord struct {
 }
 
 func (s *State) lockRecord(name lockName) *lockRecord {
-	s.lookupKeys.lock.name = name
-	l, _ := s.locks.Get(&s.lookupKeys.lock)
+	s.scratch.lookupKeys.lock.name = name
+	l, _ := s.locks.Get(&s.scratch.lookupKeys.lock)
 	return l
 }
 

@@ -67,8 +67,8 @@ func compareLockEntries(a, b *lockEntry) int {
 }
 
 func (s *State) lockEntry(id ID, name lockName) *lockEntry {
-	s.lookupKeys.lockEntry.lease, s.lookupKeys.lockEntry.lock = id, name
-	p, _ := s.derived.lockEntries.Get(&s.lookupKeys.lockEntry)
+	s.scratch.lookupKeys.lockEntry.lease, s.scratch.lookupKeys.lockEntry.lock = id, name
+	p, _ := s.derived.lockEntries.Get(&s.scratch.lookupKeys.lockEntry)
 	return p
 }
 
@@ -85,7 +85,7 @@ func (s *State) mustLockEntry(id ID, name lockName) *lockEntry {
 // order of lock. The loop must not change them.
 func (s *State) lockEntriesOf(id ID, namespace string) iter.Seq[*lockEntry] {
 	return func(yield func(*lockEntry) bool) {
-		key := &s.lookupKeys.lockEntry
+		key := &s.scratch.lookupKeys.lockEntry
 		key.lease, key.lock = id, lockName{namespace: namespace}
 		s.derived.lockEntries.Ascend(key, func(p *lockEntry) bool { return p.isOf(id, namespace) && yield(p) })
 	}

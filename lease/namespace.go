@@ -165,8 +165,8 @@ type namespaceUsage struct {
 }
 
 func (s *State) namespaceUsage(name string) *namespaceUsage {
-	s.lookupKeys.namespace.name = name
-	n, _ := s.derived.namespaces.Get(&s.lookupKeys.namespace)
+	s.scratch.lookupKeys.namespace.name = name
+	n, _ := s.derived.namespaces.Get(&s.scratch.lookupKeys.namespace)
 	return n
 }
 

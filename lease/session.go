@@ -93,8 +93,8 @@ func (k *keyRecord) expiryTimer() TimerChange {
 // keyRecord returns the record of a key, or nil. The same key with another home is a
 // different key (R8).
 func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
-	s.lookupKeys.keyRecord.homeHash, s.lookupKeys.keyRecord.hash = home, hash
-	k, _ := s.keyRecords.Get(&s.lookupKeys.keyRecord)
+	s.scratch.lookupKeys.keyRecord.homeHash, s.scratch.lookupKeys.keyRecord.hash = home, hash
+	k, _ := s.keyRecords.Get(&s.scratch.lookupKeys.keyRecord)
 	return k
 }
 

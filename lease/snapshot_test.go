@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -383,7 +384,7 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		},
 		"a queued request of a remote lease without a transaction": func(s *State) {
 			s.queuedRequests.Scan(func(r *queuedRequest) bool {
-				found := r.transactionID != (TransactionID{}) && !r.dependsOnHolds()
+				found := r.transactionID != (TransactionID{}) && !slices.ContainsFunc(r.requestedLocks, func(w requestedLock) bool { return !w.needsGrant })
 				if found {
 					r.transactionID = TransactionID{}
 				}

@@ -21,7 +21,6 @@ type State struct {
 	recordBudget int
 	outcome      Outcome // of the present or last entry
 	scratch      applyScratch
-	lookupKeys   lookupKeys
 }
 
 // replicatedState is the part of a State that a snapshot contains.
@@ -65,6 +64,7 @@ type applyScratch struct {
 	remoteReleases  []remoteLeaseNamespace // remote leases that may have lost locks
 	touchedRecords  int
 	hasNoBudget     bool // for steps of moves and for restores
+	lookupKeys      lookupKeys
 }
 
 // lookupKeys contains the search keys of the trees, so that a look-up allocates no

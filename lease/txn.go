@@ -112,9 +112,9 @@ func (w *trackedAttempt) refusalCode() leasepb.Code {
 func lessTransaction(a, b *transaction) bool { return a.id().Compare(b.id()) < 0 }
 
 func (s *State) transaction(id TransactionID) *transaction {
-	binary.BigEndian.PutUint64(s.lookupKeys.transaction.lease[:], id.HomeHash)
-	s.lookupKeys.transaction.number = id.Number
-	t, _ := s.transactions.Get(&s.lookupKeys.transaction)
+	binary.BigEndian.PutUint64(s.scratch.lookupKeys.transaction.lease[:], id.HomeHash)
+	s.scratch.lookupKeys.transaction.number = id.Number
+	t, _ := s.transactions.Get(&s.scratch.lookupKeys.transaction)
 	return t
 }
 

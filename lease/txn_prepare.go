@@ -29,7 +29,7 @@ func lessIntent(a, b *intent) bool {
 // of lock.
 func (s *State) intentsOf(id ID, namespace string) iter.Seq[*intent] {
 	return func(yield func(*intent) bool) {
-		key := &s.lookupKeys.intent
+		key := &s.scratch.lookupKeys.intent
 		key.lease, key.lock = id, lockName{namespace: namespace}
 		s.derived.intents.Ascend(key, func(x *intent) bool { return x.isOf(id, namespace) && yield(x) })
 	}

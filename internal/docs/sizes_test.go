@@ -5,7 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"path"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -110,9 +109,6 @@ func countFields(structs map[typeName]structFields, name typeName) int {
 	return count
 }
 
-// oversizedStructs have too many fields and are still to be divided. No struct may be added here.
-var oversizedStructs = []typeName{{"lease", "State"}, {"sharding", "Core"}}
-
 func TestStructsHaveFewFields(t *testing.T) {
 	structs := make(map[typeName]structFields)
 	for dir, files := range parsePackages(t) {
@@ -121,7 +117,7 @@ func TestStructsHaveFewFields(t *testing.T) {
 		}
 	}
 	for name := range structs {
-		if count := countFields(structs, name); count > maxStructFields && !slices.Contains(oversizedStructs, name) {
+		if count := countFields(structs, name); count > maxStructFields {
 			t.Errorf("%s.%s has %d fields, want at most %d", name.dir, name.name, count, maxStructFields)
 		}
 	}

@@ -112,7 +112,7 @@ func (j *command) question(now time.Duration, t Target) Question {
 		return Question{Query: &shardpb.AcquireQuery{Command: direct}}
 	}
 	if j.isNumbered() && j.cmd.Heard == nil {
-		j.cmd.Heard = j.requests.heardRequests.take(t.Group)
+		j.cmd.Heard = j.requests.session.takeHeard(t.Group)
 	}
 	return Question{Command: shardpb.MustMarshal(j.cmd)}
 }
@@ -202,7 +202,7 @@ func (j *command) noteLostAnswer() {
 // earlier send, or a Cancel of it, may still arrive (R27).
 func (j *command) noteHeard(group consensus.GroupID) {
 	if j.isNumbered() && !j.isUnknown && (!j.isDirect || j.attempt.SendCount > 1) {
-		j.requests.heardRequests.add(group, &leasepb.HeardRequest{Id: j.attempt.Id, HomeHash: lease.KeyHomeHash(j.cmd)})
+		j.requests.session.addHeard(group, &leasepb.HeardRequest{Id: j.attempt.Id, HomeHash: lease.KeyHomeHash(j.cmd)})
 	}
 }
 

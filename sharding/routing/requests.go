@@ -37,8 +37,7 @@ type Requests struct {
 	Config
 	AdoptedTopology *TopologyCache
 	remoteLeaders   remoteLeaders // of groups without a replica here
-	attemptCounter  atomic.Uint64
-	heardRequests   heardRequests
+	session         clientSession
 
 	// Dispatch runs the requests of this node's group leaders to other groups, as Run does.
 	// LocalReplica returns this node's replica of a group, or nil. Peers are the other nodes.
@@ -53,7 +52,7 @@ type Requests struct {
 // NewRequests returns the Requests of a process that has no topology yet.
 func NewRequests(c Config) *Requests {
 	return &Requests{
-		Config: c, AdoptedTopology: NewTopologyCache(), heardRequests: heardRequests{byGroup: make(map[consensus.GroupID][]*leasepb.HeardRequest)},
+		Config: c, AdoptedTopology: NewTopologyCache(), session: clientSession{heardRequests: make(map[consensus.GroupID][]*leasepb.HeardRequest)},
 		remoteLeaders: remoteLeaders{knownLeaders: make(map[consensus.GroupID]Target), wrongGuesses: make(map[consensus.GroupID]int)},
 	}
 }
@@ -78,31 +77,34 @@ func MustReadRandom(from io.Reader, to []byte) {
 
 // NewAttempt returns a number for a request that no other request of this process has.
 func (c *Requests) NewAttempt() *leasepb.Attempt {
-	return &leasepb.Attempt{Boot: c.Boot, Id: c.attemptCounter.Add(1)}
+	return &leasepb.Attempt{Boot: c.Boot, Id: c.session.lastNumber.Add(1)}
 }
 
-// heardRequests are the requests whose outcomes their groups can forget. The next commands to a group
-// report them (R27). If such a command is lost, the outcomes expire.
-type heardRequests struct {
-	mu      sync.Mutex
-	byGroup map[consensus.GroupID][]*leasepb.HeardRequest
+// clientSession numbers the requests of this process (R27).
+type clientSession struct {
+	lastNumber atomic.Uint64
+
+	mu sync.Mutex
+	// heardRequests are the requests whose outcomes their groups can forget. The next commands to a
+	// group report them. If such a command is lost, the outcomes expire.
+	heardRequests map[consensus.GroupID][]*leasepb.HeardRequest
 }
 
 // maxHeardPerCommand bounds the requests that one command reports.
 const maxHeardPerCommand = 64
 
-func (h *heardRequests) add(group consensus.GroupID, r *leasepb.HeardRequest) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.byGroup[group] = append(h.byGroup[group], r)
+func (s *clientSession) addHeard(group consensus.GroupID, r *leasepb.HeardRequest) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.heardRequests[group] = append(s.heardRequests[group], r)
 }
 
-func (h *heardRequests) take(group consensus.GroupID) []*leasepb.HeardRequest {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	all := h.byGroup[group]
+func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardRequest {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.heardRequests[group]
 	n := min(len(all), maxHeardPerCommand)
-	h.byGroup[group] = all[n:]
+	s.heardRequests[group] = all[n:]
 	return all[:n]
 }
 
