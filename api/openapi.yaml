@@ -1803,8 +1803,8 @@ components:
         to: {type: integer, minimum: 1}
         state:
           type: string
-          enum: [freezing, importing, committed, activating, purging, cancelling]
-          description: From `committed` on the namespaces are at home in the new group.
+          enum: [importing, activating, cancelling]
+          description: From `activating` on the namespaces are at home in the new group.
         ranges: {type: integer, minimum: 0, description: Of hashes of namespaces.}
         progress: {$ref: "#/components/schemas/Progress"}
         change: {type: string, description: The change that it is part of.}

@@ -34,6 +34,8 @@ type ReplicaStatus struct {
 	// together, Voters has the old and the new ones.
 	Voters, Learners []NodeID
 	ReplicaIDs       []uint64 // the ReplicaID of each voter and learner
+	// IsReplacement is set while the member on this node is an earlier replica, whose log this one continues.
+	IsReplacement bool
 	// IsChangingMembers is set while a MemberChange is under way, as far as this replica
 	// knows. The leader refuses another one until then.
 	IsChangingMembers bool

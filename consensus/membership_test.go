@@ -758,3 +758,16 @@ func TestRemovedMemberLearnsOfItsRemoval(t *testing.T) {
 		n.settle(func() bool { return c.done && !n.nodes[3].r.isVoter() }, "node 3 learns of its removal")
 	}
 }
+
+// A node that has missed its removal starts its next replica on the old log, which still names the node.
+func TestReplicaOnAnEarlierLogIsNoMember(t *testing.T) {
+	n := newTestNet(t, 3)
+	node := n.nodes[3]
+	config := node.r.config
+	config.ID = NewReplicaID(3, 1)
+	next, err := newReplica(config, node.store.DurableState(1))
+	n.must(err)
+	if node.r.Status().IsReplacement || !next.Status().IsReplacement {
+		t.Errorf("the first replica has %+v, the next one %+v", node.r.Status(), next.Status())
+	}
+}

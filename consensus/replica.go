@@ -816,6 +816,7 @@ func (r *Replica) hasGivenUpTerm() bool {
 func (r *Replica) Status() ReplicaStatus {
 	st := r.rawNode.BasicStatus()
 	s := ReplicaStatus{Leader: NodeOf(st.Lead), Term: st.Term, IsLeading: r.leadership.isAnnounced, Voters: r.members.voters, Learners: r.members.learners, ReplicaIDs: r.members.raftIDs, IsChangingMembers: r.isChangingMembers()}
+	s.IsReplacement = !r.isMember(r.id) && r.isMember(r.raftIDOf(NodeOf(r.id)))
 	if st.Lead == r.id && r.leadership.leadingTerm == 0 {
 		s.Leader = 0 // this replica has given up its term, or is no longer a voter
 	}

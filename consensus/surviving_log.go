@@ -20,7 +20,7 @@ type SurvivingLog struct {
 }
 
 // SurvivingLogs returns the logs in a store, in the order of their groups. It leaves out
-// replicas that were removed, or had not received their first snapshot.
+// replicas that were deleted, or had not received their first snapshot.
 func SurvivingLogs(store storage.Reader) (logs []*SurvivingLog, err error) {
 	states, err := store.GroupStates()
 	if err != nil {

@@ -38,7 +38,7 @@ func TestEveryStepOfATransaction(t *testing.T) {
 					if r.EventCounts["step fault at "+step] > 0 && r.EventCounts["transactions: VERDICT_COMMIT"] > 0 {
 						return
 					}
-					if try == 20 { // many runs do not reach remote_leases_empty
+					if try == 20 || try == 5 && step != "remote_leases_empty" { // many runs do not reach that one
 						t.Fatal("no run reached the step: the test exercised nothing")
 					}
 				}

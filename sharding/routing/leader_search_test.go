@@ -68,3 +68,9 @@ func TestWrongLeaderGuessesAreFollowedByAPause(t *testing.T) {
 		t.Errorf("in two rounds it asked %v", guesses)
 	}
 }
+
+func TestReplacementIsNoMember(t *testing.T) {
+	if IsMember(here, consensus.ReplicaStatus{Voters: []consensus.NodeID{here, there}, IsReplacement: true}) {
+		t.Error("requests would be routed by a replica that no leader knows")
+	}
+}

@@ -208,7 +208,7 @@ func (c *Requests) FindGroup(id consensus.GroupID) GroupClient {
 // replica does not yet. One that was replaced while its node was down does no more: it hears so
 // from the others, and stays until the system group removes it.
 func IsMember(self consensus.NodeID, st consensus.ReplicaStatus) bool {
-	return slices.Contains(st.Voters, self) || slices.Contains(st.Learners, self)
+	return !st.IsReplacement && (slices.Contains(st.Voters, self) || slices.Contains(st.Learners, self))
 }
 
 // Quotas bound the records of data groups. Each node puts its own into the commands that it
