@@ -721,7 +721,11 @@ func TestLearnerOfAnIdleGroupIsPromoted(t *testing.T) {
 func TestRemovalIsKnownAfterACrash(t *testing.T) {
 	n := newTestNet(t, 4)
 	n.elect(2)
-	n.mustChange(2, remove(1))
+	// The write of any entry behind the change would make the commit index durable too.
+	n.drop = func(m raftpb.Message) bool {
+		return slices.ContainsFunc(m.Entries, func(e raftpb.Entry) bool { return e.Type == raftpb.EntryNormal })
+	}
+	n.change(2, remove(1))
 	n.settle(func() bool { return !n.nodes[3].r.names(1) && !n.nodes[4].r.names(1) }, "all have applied it")
 	n.drop = isolate(1, 2)
 	for _, id := range []NodeID{3, 4} {

@@ -97,7 +97,7 @@ func TestR22HomeChangesDuringAnAcquire(t *testing.T) {
 			sent := h.expect("acquire a")[0]
 			c.change(h)
 			h.hear(sent, granted(h))
-			if !rep.heard || rep.err != c.err || rep.code() != c.code {
+			if !rep.heard || rep.err != c.err || rep.result.GetCode() != c.code {
 				t.Errorf("%+v", rep)
 			}
 		})
@@ -119,7 +119,7 @@ func TestDirectAcquireWithoutAnAnswer(t *testing.T) {
 		sent := h.expect("acquire a")[0]
 		sent.request.Step(h.now, otherLeads, routing.RequestEvent{Answered: true, Err: c.failure})
 		sent.done(routing.ErrNoAnswer)
-		if !rep.heard || rep.err != c.want || rep.code() != c.code {
+		if !rep.heard || rep.err != c.want || rep.result.GetCode() != c.code {
 			t.Errorf("%v: %+v", c.failure, rep)
 		}
 	}

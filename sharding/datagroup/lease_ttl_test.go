@@ -122,11 +122,11 @@ func TestRefusedChangeOfTTL(t *testing.T) {
 func TestKeepalivesDuringAChangeOfTTL(t *testing.T) {
 	r := newRig(t)
 	r.create(1, time.Minute, 0)
-	r.pass(50 * time.Second)
+	r.now += 50 * time.Second // without a checkpoint, which would make the leader refuse both requests
 	r.changeTTL(1, 20*time.Second)
 	r.now += time.Second
-	if o := r.renew(1); o.ExpiresIn > 20*time.Second {
-		t.Errorf("renewed for %v", o.ExpiresIn)
+	if o := r.renew(1); o.Outcome != shardpb.Renewed_RENEWED || o.ExpiresIn != 20*time.Second {
+		t.Errorf("keepalive: %+v", o)
 	}
 }
 

@@ -122,7 +122,14 @@ type reply struct {
 	err    error
 }
 
-func (r *reply) code() leasepb.Code { return r.result.GetCode() }
+// code returns the code of the result. A reply without a result has none of the defined codes: the
+// zero value would pass for OK.
+func (r *reply) code() leasepb.Code {
+	if r.result == nil {
+		return -1
+	}
+	return r.result.Code
+}
 
 // propose proposes a command as the router of this node does.
 func (r *rig) propose(cmd *leasepb.Command) *reply {

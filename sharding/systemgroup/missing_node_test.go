@@ -116,6 +116,24 @@ func TestRemovalOvertakesChangesThatNeedTheNode(t *testing.T) {
 	c.mustHaveReplicas(1, 2, 3)
 }
 
+// A node whose removal is queued may be dead, though the leader has not noticed that yet. An earlier
+// change must not place replicas there, and wait for them.
+func TestNoReplicaIsPlacedOnANodeWhoseRemovalIsQueued(t *testing.T) {
+	c := newRealm(t, 1, "n1", "n2", "n3", "n4")
+	before := currentPlacement(c.sys.State)
+	c.request(addGroupsChange(3))
+	c.request(removeNode("n4"))
+	c.each = func() {
+		for _, g := range c.sys.State.Groups {
+			if slices.Contains(g.Replicas, 4) && !slices.Contains(before[g.Group], 4) {
+				t.Fatalf("group %d is on %v", g.Group, g.Replicas)
+			}
+		}
+	}
+	c.run()
+	c.mustHaveReplicas(1, 2, 3)
+}
+
 // A queued removal can still be refused. Until it runs, no group may lose a replica because of it.
 func TestQueuedRemovalsTakeNoReplicas(t *testing.T) {
 	c := newRealm(t, 4, "n1", "n2", "n3", "n4")
