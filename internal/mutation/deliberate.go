@@ -14,10 +14,14 @@ import (
 //
 //	== name
 //	S3, R6: the broken promises and rules, and how
+//	killed by lease: TestScripts/exclusive
 //	@@ lease/acquire.go
 //	 an unchanged line
 //	-a removed line
 //	+an added line
+//
+// The line "killed by" is optional. It names a suite and the test or script in it that fails with
+// the mutant.
 //
 // A mutant may have several @@ parts. The old lines of a part must occur exactly once in
 // the file. So a change of these lines also requires a new version of the mutant.
@@ -28,6 +32,7 @@ var deliberateFiles embed.FS
 // deliberateMutant is one mutant of the .diff files.
 type deliberateMutant struct {
 	name, brokenRule string
+	killer           namedTest
 	hunks            []diffHunk
 }
 
@@ -78,6 +83,8 @@ func parseDeliberateMutants(text string) ([]*deliberateMutant, error) {
 			h = &s.hunks[len(s.hunks)-1]
 		case h == nil && s.brokenRule == "" && brokenRulePattern.MatchString(line):
 			s.brokenRule = strings.TrimSpace(line)
+		case h == nil && strings.HasPrefix(line, "killed by "):
+			s.killer.suite, s.killer.name, _ = strings.Cut(strings.TrimSpace(line[len("killed by "):]), ": ")
 		case h != nil && mark == " ":
 			h.oldText.WriteString(rest)
 			h.newText.WriteString(rest)
@@ -94,7 +101,7 @@ func parseDeliberateMutants(text string) ([]*deliberateMutant, error) {
 
 // applyToSource changes the source, or returns an error if the mutant no longer applies.
 func (s *deliberateMutant) applyToSource(root string) (*mutant, error) {
-	m := &mutant{name: s.name, brokenRule: s.brokenRule, changedFiles: make(map[string]string)}
+	m := &mutant{name: s.name, brokenRule: s.brokenRule, killer: s.killer, changedFiles: make(map[string]string)}
 	for i := range s.hunks {
 		h := &s.hunks[i]
 		text, ok := m.changedFiles[h.file]

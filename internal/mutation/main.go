@@ -2,18 +2,19 @@
 // a time, and reports which test fails.
 //
 //	go run ./internal/mutation machine -n 200 -seed 1
-//	go run ./internal/mutation deliberate -by all
+//	go run ./internal/mutation deliberate
 //
 // Machine mutants are typical mistakes of programmers, made by the operators in
 // mutation_operators.go. If a machine mutant survives, a test is missing, or survivors.md
 // explains why no test can detect the change.
 //
 // Deliberate mutants (deliberate/*.diff) each break a promise or a rule of the protocol.
-// The tests must kill all of them.
+// The tests must kill all of them. Each names the test that kills it, and whole suites run only
+// if that test passes.
 //
 // The program runs in the root of the repository. It does not change the source tree: the go
-// command's -overlay flag compiles each mutant. A suite must fail twice, so that an
-// overloaded machine kills no mutants.
+// command's -overlay flag compiles each mutant. A test must pass without the mutant and fail twice
+// with it, so that an overloaded machine kills no mutants.
 //
 // The exit status is not zero if fewer than 85 % of the machine mutants or not all deliberate
 // mutants are killed, or if a deliberate mutant no longer applies to the source.

@@ -19,7 +19,12 @@ type mutant struct {
 	linesBefore, linesAfter string
 	// survivalReason is the explanation in survivors.md, "" if there is none.
 	survivalReason string
+	// killer is the test that is tried first. It is zero if the mutant names none.
+	killer namedTest
 }
+
+// namedTest is a test or subtest of a suite. An empty name stands for all tests of the suite.
+type namedTest struct{ suite, name string }
 
 // packageDir returns the directory of the mutated package.
 func (m *mutant) packageDir() string { return m.file[:strings.LastIndexByte(m.file, '/')] }

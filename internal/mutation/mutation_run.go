@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,7 +20,9 @@ type mutationRun struct {
 	wantedCount   int // of mutants that compile
 	wantedPercent int // of killed ones
 
-	workDir string // contains the overlay, and the files that failed tests leave behind
+	workDir string // contains the overlay, the binaries, and the files that failed tests leave behind
+	// timeouts has the time limit with a mutant of each test that has passed without one.
+	timeouts map[namedTest]time.Duration
 }
 
 // mutantOutcome is the result of all suites for a mutant, as in the report.
@@ -38,6 +41,7 @@ func (d *mutationRun) runMutants(ctx context.Context, mutants []*mutant) (err er
 		return err
 	}
 	defer os.RemoveAll(d.workDir)
+	d.timeouts = make(map[namedTest]time.Duration)
 	counts := make(map[mutantOutcome]int)
 	for compiled := 0; compiled < d.wantedCount && len(mutants) > 0; mutants = mutants[1:] {
 		outcome, err := d.tryMutant(ctx, mutants[0])
@@ -61,8 +65,8 @@ func (d *mutationRun) isCovered(m *mutant) bool {
 	return slices.ContainsFunc(d.suites, func(s testSuite) bool { return s.coversMutant(m) })
 }
 
-// tryMutant runs a mutant against the suites that cover its package until one fails, and
-// prints the result.
+// tryMutant runs a mutant against the test that it names, and then against the suites that cover
+// its package, until one fails. It prints the result.
 func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, error) {
 	began := time.Now()
 	overlay, err := m.writeOverlay(d.moduleRoot, d.workDir)
@@ -70,13 +74,17 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 		return "", err
 	}
 	outcome, details := outcomeSurvived, []string{}
-	for i := range d.suites {
-		s := &d.suites[i]
+	tests := []namedTest{m.killer}
+	for _, s := range d.suites {
+		tests = append(tests, namedTest{suite: s.name})
+	}
+	for _, test := range tests {
+		i := slices.IndexFunc(d.suites, func(s testSuite) bool { return s.name == test.suite && s.coversMutant(m) })
 		// An explained survivor runs against one suite only, to check the explanation.
-		if !s.coversMutant(m) || outcome == outcomeKilled || m.survivalReason != "" && len(details) > 0 {
+		if i < 0 || outcome == outcomeKilled || m.survivalReason != "" && len(details) > 0 {
 			continue
 		}
-		failure, err := s.failsTwice(ctx, d, overlay)
+		failure, err := d.suites[i].failsTwice(ctx, d, test.name, overlay)
 		if errors.Is(err, errDoesNotCompile) && m.brokenRule == "" {
 			return outcomeDoesNotCompile, nil
 		} else if err != nil {
@@ -85,7 +93,7 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 		if failure != "" {
 			outcome = outcomeKilled
 		}
-		details = append(details, s.name+": "+failure)
+		details = append(details, test.suite+": "+cmp.Or(failure, cmp.Or(test.name, "every test")+" passes"))
 	}
 	if outcome == outcomeSurvived && m.survivalReason != "" {
 		outcome, details = outcomeExplained, []string{m.survivalReason}

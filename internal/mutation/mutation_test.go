@@ -8,9 +8,11 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -61,6 +63,52 @@ func TestDeliberateMutantsApply(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A mutant whose killer was renamed or removed would cost runs of whole suites. The only subtests
+// that a mutant may name are scripts, because the names of others are not known before they run.
+func TestNamedKillersExist(t *testing.T) {
+	dir := root(t)
+	mutants, err := deliberateMutants(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := make(map[string][]string)
+	for _, s := range testSuites {
+		tests[s.name] = testsOfPackage(t, os.DirFS(filepath.Join(dir, s.dir)))
+	}
+	for _, m := range mutants {
+		if m.killer == (namedTest{}) {
+			continue
+		}
+		if suites, err := chooseSuites(m.killer.suite); err != nil || !suites[0].coversMutant(m) {
+			t.Errorf("mutant %s: %q is no suite that runs %s", m.name, m.killer.suite, m.file)
+		} else if !slices.Contains(tests[m.killer.suite], m.killer.name) {
+			t.Errorf("mutant %s: suite %s has no test %q", m.name, m.killer.suite, m.killer.name)
+		}
+	}
+}
+
+var testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+
+// testsOfPackage returns the names of the test functions and scripts in a directory.
+func testsOfPackage(t *testing.T, dir fs.FS) (names []string) {
+	t.Helper()
+	files, _ := fs.Glob(dir, "*_test.go") // fails only for a malformed pattern
+	for _, file := range files {
+		text, err := fs.ReadFile(dir, file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range testFunction.FindAllSubmatch(text, -1) {
+			names = append(names, string(match[1]))
+		}
+	}
+	scripts, _ := fs.Glob(dir, "testdata/*.txt")
+	for _, script := range scripts {
+		names = append(names, "TestScripts/"+strings.TrimSuffix(filepath.Base(script), ".txt"))
+	}
+	return names
 }
 
 // A deliberate mutant must compile, or it tests nothing. Its package is checked without the bodies of
@@ -248,6 +296,7 @@ func TestDeliberateMutantsAreParsed(t *testing.T) {
 
 == name
 S1, R-time: what breaks
+killed by a: TestB/c
 @@ a/b.go
  stays
 -goes
@@ -259,7 +308,7 @@ S1, R-time: what breaks
 		t.Fatalf("%v, %v", mutants, err)
 	}
 	s := mutants[0]
-	if s.name != "name" || s.brokenRule != "S1, R-time: what breaks" || len(s.hunks) != 2 {
+	if s.name != "name" || s.brokenRule != "S1, R-time: what breaks" || s.killer != (namedTest{"a", "TestB/c"}) || len(s.hunks) != 2 {
 		t.Fatalf("%+v", s)
 	}
 	h := &s.hunks[0]
@@ -291,10 +340,9 @@ func TestMutantsAreChosenEvenly(t *testing.T) {
 
 func TestFirstFailureIsFound(t *testing.T) {
 	for output, want := range map[string]string{
-		"--- FAIL: TestB (0.00s)\n    b_test.go:1: no\nFAIL\nFAIL\tlockd/lease\t0.1s\n":                             "--- FAIL: TestB",
-		"fatal error: out of memory\n\nFAIL\tlockd/lease\t0.1s\n":                                                   "fatal error: out of memory",
-		"panic: test timed out after 3s\n\trunning tests:\n\t\tTestA (3s)\n\ngoroutine 1:\nFAIL\tlockd/lease\t3s\n": "panic: test timed out after 3s\n\trunning tests:\n\t\tTestA (3s)",
-		"signal: killed\nFAIL\tlockd/lease\t0.1s\n":                                                                 "FAIL\tlockd/lease\t0.1s",
+		"--- FAIL: TestB (0.00s)\n    b_test.go:1: no\nFAIL\n":                               "--- FAIL: TestB",
+		"fatal error: out of memory\n\n":                                                     "fatal error: out of memory",
+		"panic: test timed out after 3s\n\trunning tests:\n\t\tTestA (3s)\n\ngoroutine 1:\n": "panic: test timed out after 3s\n\trunning tests:\n\t\tTestA (3s)",
 	} {
 		if got := firstFailure.FindString(output); got != want {
 			t.Errorf("%q: %q, want %q", output, got, want)

@@ -1,12 +1,13 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,7 +22,6 @@ type testSuite struct {
 	// coveredDirs are the directories of the code that the suite runs, with all below them. It
 	// cannot kill mutants of other code.
 	coveredDirs []string
-	timeout     time.Duration // with a mutant; 0 until the suite has run without one
 }
 
 // testSuites are all suites, in the order of -by all: the quick ones come first.
@@ -68,55 +68,65 @@ func (s *testSuite) coversMutant(m *mutant) bool {
 	return slices.ContainsFunc(s.coveredDirs, func(dir string) bool { return strings.HasPrefix(m.packageDir()+"/", dir+"/") })
 }
 
-// failsTwice returns a description of the failure if the suite fails in two runs with a
-// mutant. The first call also runs the suite without one.
-func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, overlay string) (failure string, err error) {
-	if s.timeout == 0 {
-		failure, took, err := s.runTests(ctx, d, "", 5*time.Minute)
-		if failure != "" {
-			err = fmt.Errorf("suite %s fails without any mutant: %s", s.name, failure)
+// failsTwice returns a description of the failure if a test fails in two runs with a mutant. test
+// is "" for the whole suite. The first call for a test also runs it without a mutant.
+func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overlay string) (failure string, err error) {
+	original, mutated := filepath.Join(d.workDir, s.name+".test"), filepath.Join(d.workDir, "mutant.test")
+	if _, err := os.Stat(original); err != nil {
+		if err := s.compile(ctx, d, original, ""); err != nil {
+			return "", fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
 		}
-		if err != nil {
-			return "", err
-		}
-		s.timeout = 10*time.Second + 5*took
 	}
-	failure, _, err = s.runTests(ctx, d, overlay, s.timeout)
+	key := namedTest{s.name, test}
+	if d.timeouts[key] == 0 {
+		began := time.Now()
+		if failure := s.runTests(ctx, d, original, test, 5*time.Minute); failure != "" {
+			return "", cmp.Or(ctx.Err(), fmt.Errorf("suite %s fails without any mutant: %s", s.name, failure))
+		}
+		d.timeouts[key] = 10*time.Second + 5*time.Since(began)
+	}
+	if err := s.compile(ctx, d, mutated, overlay); err != nil {
+		return "", err
+	}
+	failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
 	if failure != "" && !strings.HasPrefix(failure, "panic: test timed out") {
-		failure, _, err = s.runTests(ctx, d, overlay, s.timeout)
+		failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
 	}
-	return failure, err
+	return failure, ctx.Err()
 }
 
 // errDoesNotCompile is returned for a mutant that does not compile.
 var errDoesNotCompile = errors.New("does not compile")
 
-// limitedMemory runs a test binary with at most 8 GiB, because a mutant can allocate without end.
-const limitedMemory = `sh -c 'ulimit -v 8388608; exec "$0" "$@"'`
-
-// firstFailure finds the reason of a failure in the output of go test.
-var firstFailure = regexp.MustCompile(`(?m)^(--- FAIL: \S+|panic: test timed out.*\n.*\n.*|panic: .*|fatal error: .*|FAIL\s.*)`)
-
-// runTests runs the suite. overlay is "" for a run without a mutant. failure is "" if no test has
-// failed; then took is the time that the tests needed, without that of the compiler.
-func (s *testSuite) runTests(ctx context.Context, d *mutationRun, overlay string, timeout time.Duration) (failure string, took time.Duration, err error) {
-	cmd := exec.CommandContext(ctx, "go", append([]string{
-		"test", "-count=1", "-vet=off", "-failfast", "-timeout=" + timeout.String(), "-overlay=" + overlay, "-exec=" + limitedMemory, "./" + s.dir, "-args",
-	}, s.testArgs...)...)
+// compile writes the test binary of the suite. overlay is "" for a binary without a mutant. Most of
+// a mutant's time is spent here, so inlining and debug information are left out.
+func (s *testSuite) compile(ctx context.Context, d *mutationRun, binary, overlay string) error {
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay="+overlay,
+		"-vet=off", "-gcflags=lockd/...=-l -dwarf=false", "-ldflags=-s -w", "./"+s.dir)
 	cmd.Dir = d.moduleRoot
-	cmd.Env = append(os.Environ(), "TMPDIR="+d.workDir)
-	out, err := cmd.CombinedOutput()
-	switch _, hasFailed := errors.AsType[*exec.ExitError](err); {
-	case ctx.Err() != nil:
-		return "", 0, ctx.Err()
-	case err == nil:
-		fields := strings.Fields(string(out))
-		took, err = time.ParseDuration(fields[len(fields)-1]) // of a last line such as "ok lockd/lease 1.234s"
-		return "", took, err
-	case !hasFailed:
-		return "", 0, err
-	case bytes.Contains(out, []byte("[build failed]")):
-		return "", 0, fmt.Errorf("%w: %s", errDoesNotCompile, out)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w: %s", errDoesNotCompile, err, out))
 	}
-	return strings.Join(strings.Fields(firstFailure.FindString(string(out))), " "), 0, nil
+	return nil
+}
+
+// limitedMemory runs a test binary with at most 8 GiB, because a mutant can allocate without end.
+const limitedMemory = `ulimit -v 8388608; exec "$0" "$@"`
+
+// firstFailure finds the reason of a failure in the output of a test binary.
+var firstFailure = regexp.MustCompile(`(?m)^(--- FAIL: \S+|panic: test timed out.*\n.*\n.*|panic: .*|fatal error: .*)`)
+
+// runTests runs one test of a binary, or all if test is "". It returns the name of the test that
+// failed or the reason of a crash, and "" if the tests pass.
+func (s *testSuite) runTests(ctx context.Context, d *mutationRun, binary, test string, timeout time.Duration) (failure string) {
+	pattern := "^" + strings.ReplaceAll(cmp.Or(regexp.QuoteMeta(test), ".*"), "/", "$/^") + "$"
+	cmd := exec.CommandContext(ctx, "sh", append([]string{
+		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
+	}, s.testArgs...)...)
+	cmd.Dir, cmd.Env = filepath.Join(d.moduleRoot, s.dir), append(os.Environ(), "TMPDIR="+d.workDir)
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		return ""
+	}
+	return cmp.Or(strings.TrimPrefix(collapseSpaces(firstFailure.FindString(string(out))), "--- FAIL: "), err.Error())
 }
