@@ -126,7 +126,7 @@ var pathVariable = regexp.MustCompile(`\{(\w+)\}`)
 // them, and never lead to a redirect. So a%2Fb is one segment, and ".." is refused as a name instead of
 // being resolved.
 func (s *Server) prepareRoutes() {
-	s.router, s.routes = mux.NewRouter().UseEncodedPath(), make(map[*mux.Route]*route)
+	s.router, s.routes, s.lockActionRoutes = mux.NewRouter().UseEncodedPath(), make(map[*mux.Route]*route), make(map[string]*route)
 	for _, rt := range s.allRoutes() {
 		if rt.needs == "" {
 			panic("the route " + rt.method + " " + rt.path + " does not say what it needs")
@@ -140,6 +140,9 @@ func (s *Server) prepareRoutes() {
 			}
 		}
 		rt.observer = s.routeObserver(rt.method, rt.path)
+		if action, ok := strings.CutPrefix(rt.path, lockPathPattern+"/"); ok && rt.method == http.MethodPost {
+			s.lockActionRoutes[action] = rt
+		}
 		methods := []string{rt.method}
 		if rt.method == http.MethodGet {
 			methods = append(methods, http.MethodHead)
@@ -152,6 +155,9 @@ func (s *Server) prepareRoutes() {
 
 // matchRoute sets the route of a request, which is a pseudo-route for all requests without one.
 func (s *Server) matchRoute(x *requestContext, r *http.Request) {
+	if x.matchedRoute, x.pathVars = s.matchLockAction(r); x.matchedRoute != nil {
+		return
+	}
 	x.matchedRoute, x.pathVars = s.unmatchedRoute, pathVars{}
 	var match mux.RouteMatch
 	if s.router.Match(r, &match) {
@@ -160,6 +166,19 @@ func (s *Server) matchRoute(x *requestContext, r *http.Request) {
 			x.pathVars[i], _ = url.PathUnescape(match.Vars[name]) // URL.EscapedPath returns no wrong escapes
 		}
 	}
+}
+
+// matchLockAction finds the route of a POST to one lock as the router would, or returns nil. These are
+// most requests, and the router's regular expressions would take 3 % of a busy node's time.
+func (s *Server) matchLockAction(r *http.Request) (*route, pathVars) {
+	rest, hasPrefix := strings.CutPrefix(r.URL.Path, "/v1/namespaces/")
+	namespace, rest, _ := strings.Cut(rest, "/")
+	rest, isLock := strings.CutPrefix(rest, "locks/")
+	lock, action, _ := strings.Cut(rest, "/")
+	if !hasPrefix || !isLock || r.Method != http.MethodPost || r.URL.RawPath != "" { // it may have an encoded slash
+		return nil, pathVars{}
+	}
+	return s.lockActionRoutes[action], pathVars{namespace, lock}
 }
 
 func (s *Server) routeObserver(method, path string) Observer {

@@ -61,15 +61,16 @@ type Observer func(status int, took time.Duration)
 
 // Server serves the REST API. Its methods are safe for concurrent use.
 type Server struct {
-	cfg            Config
-	service        Service
-	guard          *guard.Guard
-	router         *mux.Router
-	routes         map[*mux.Route]*route
-	unmatchedRoute *route
-	webPages       http.Handler // nil: none
-	cachedProofs   atomic.Pointer[leaseProofs]
-	contextPool    sync.Pool
+	cfg              Config
+	service          Service
+	guard            *guard.Guard
+	router           *mux.Router
+	routes           map[*mux.Route]*route
+	lockActionRoutes map[string]*route // by the last segment of the path
+	unmatchedRoute   *route
+	webPages         http.Handler // nil: none
+	cachedProofs     atomic.Pointer[leaseProofs]
+	contextPool      sync.Pool
 
 	// servingContext ends when the process shuts down, and with it all waits, event
 	// streams and backups.
