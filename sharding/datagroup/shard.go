@@ -49,27 +49,52 @@ type Shard struct {
 	Metrics   Metrics
 	// hasNewFormat is the result of HasNewFormat.
 	hasNewFormat bool
+	// checkedCommands are those that CheckEntry has decoded and Apply has not used yet, by the address of
+	// the entry's data, which never change.
+	checkedCommands map[*byte]*leasepb.Command
 }
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
 // given ranges.
 func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, l *ProcessLinks, r *routing.Requests) *Shard {
 	s := &Shard{id: id, initialRanges: ranges, config: c, processLinks: l, requests: r, State: lease.New(), EventFeed: newEventFeed()}
+	s.checkedCommands = make(map[*byte]*leasepb.Command)
 	s.State.SetRecordBudget(c.EntryBudget)
 	s.Metrics.LatestStats.Store(&lease.Stats{})
 	return s
 }
 
+// Bounds for Shard.checkedCommands. An entry that arrives twice or is replaced is never applied.
+const (
+	maxCheckedCommands     = 512
+	maxCheckedCommandBytes = 2 << 10
+)
+
 // CheckEntry implements consensus.StateMachine.
 func (s *Shard) CheckEntry(data []byte) error {
-	_, err := lease.DecodeCommand(data)
+	if len(s.checkedCommands) == maxCheckedCommands {
+		clear(s.checkedCommands)
+	}
+	cmd, err := lease.DecodeCommand(data)
+	if err == nil && len(data) <= maxCheckedCommandBytes {
+		s.checkedCommands[&data[0]] = cmd
+	}
 	return err
+}
+
+// decodeEntry returns the command of an entry with data.
+func (s *Shard) decodeEntry(data []byte) (*leasepb.Command, error) {
+	if cmd := s.checkedCommands[&data[0]]; cmd != nil {
+		delete(s.checkedCommands, &data[0])
+		return cmd, nil
+	}
+	return lease.DecodeCommand(data)
 }
 
 // Apply implements consensus.StateMachine. On a leader its result is that of handleApplied,
 // otherwise a *leasepb.Result.
 func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
-	cmd, err := lease.DecodeCommand(e.Data)
+	cmd, err := s.decodeEntry(e.Data)
 	if err != nil {
 		panic(routing.UndecodableEntry(e.Index, err))
 	}
