@@ -13,7 +13,7 @@ import (
 
 // defaultCachedLogBytes bounds the newest entries of a group that are kept in memory.
 // Followers that need older ones get them from the store.
-const defaultCachedLogBytes = 4 << 20
+const defaultCachedLogBytes = 1 << 20
 
 // replicaLog is the log of a group as raft reads it: the newest entries from memory,
 // older ones from the store. It implements raft.Storage. An entry is part of it as soon
@@ -162,6 +162,9 @@ func (l *replicaLog) appendEntries(ents []raftpb.Entry) {
 		// Clip makes append copy the slice, because raft and messages may still refer to
 		// the entries that are cut off.
 		l.cachedEntries = slices.Clip(l.cachedEntries[:at-from])
+	}
+	if len(l.cachedEntries)+len(ents) > cap(l.cachedEntries) {
+		l.cachedEntries = slices.Grow(l.cachedEntries, len(l.cachedEntries)+len(ents)) // append would add only a quarter
 	}
 	l.cachedEntries = append(l.cachedEntries, ents...)
 	for i := range ents {
