@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/lease"
@@ -257,19 +259,19 @@ func serve(from consensus.NodeID, adoptedIndex uint64, replica func(consensus.Gr
 		}
 	}
 	if err != nil {
-		reply(routing.EncodeAnswer(0, nil, err))
+		reply(routing.EncodeAnswer(nil, err))
 		return nil
 	}
 	g, sh := replica(id)
 	if _, ok := query.(*shardpb.AdoptedQuery); ok {
-		reply(routing.EncodeAnswer(id, newAdopted(adoptedIndex, g), nil))
+		reply(routing.EncodeAnswer(newAdopted(adoptedIndex, g), nil))
 		return nil
 	}
 	if g == nil {
-		reply(routing.EncodeAnswer(id, nil, consensus.ErrNoGroup))
+		reply(routing.EncodeAnswer(nil, consensus.ErrNoGroup))
 		return nil
 	}
-	answered := func(answer any, err error) { reply(routing.EncodeAnswer(id, answer, err)) }
+	answered := func(answer proto.Message, err error) { reply(routing.EncodeAnswer(answer, err)) }
 	if sh != nil && query == nil {
 		return sh.ServeCommand(g, command, req.Term, answered)
 	}

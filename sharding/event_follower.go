@@ -89,6 +89,9 @@ func (r *Router) eventsAfter(ctx context.Context, namespace string, after uint64
 	return awaitAnswer[*shardpb.Events](ctx, r, r.core.NewBlockingRequest(lease.HashNamespace(namespace), j), &j.QueryRequest)
 }
 
+// followRetryPause is the pause of a namespaceFollower after a query has failed.
+const followRetryPause = 200 * time.Millisecond
+
 // namespaceFollower reads the events of a namespace from the group that has the namespace.
 type namespaceFollower struct {
 	router          *Router
@@ -148,7 +151,7 @@ func (f *namespaceFollower) nextEvents(ctx context.Context, wait time.Duration) 
 func (f *namespaceFollower) queryLeader(ctx context.Context, wait time.Duration) (events []*leasepb.Event, lost bool) {
 	got, err := f.router.eventsAfter(ctx, f.namespace, f.afterIndex, wait)
 	if err != nil {
-		pause(ctx, f.router.stopping, routing.PollInterval) // the group has no leader, or is overloaded
+		pause(ctx, f.router.stopping, followRetryPause) // the group has no leader, or is overloaded
 		return nil, false
 	}
 	f.afterIndex = got.Last

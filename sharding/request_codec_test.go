@@ -95,7 +95,7 @@ func FuzzRequest(f *testing.F) {
 	for _, q := range []routing.Question{
 		{Command: shardpb.MustMarshal(oneShot("jobs", "l", time.Minute, time.Second))},
 		{Command: []byte("garbage")},
-		{Query: make(routing.KeepaliveQuery, 32)},
+		{Query: &shardpb.KeepaliveQuery{Leases: make([]byte, 32)}},
 		{Query: &shardpb.LockQuery{Namespace: "jobs", Lock: "l"}},
 		{Query: &shardpb.LeaseQuery{Lease: []byte{1}}},
 		{Query: &shardpb.LocksQuery{Namespace: "jobs", Prefix: "p", After: "a", Limit: -1}},

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
@@ -48,7 +50,7 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 	var view *leasepb.LockView
 	var err error
 	answered := make(chan struct{})
-	c := &routing.ReplicaCall{Answered: func(answer any, failure error) {
+	c := &routing.ReplicaCall{Answered: func(answer proto.Message, failure error) {
 		if err = failure; err == nil {
 			view = answer.(*leasepb.LockView)
 		}
@@ -71,17 +73,17 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 	return view, staleFor, err
 }
 
-func queryGroup[T any](ctx context.Context, r *Router, id consensus.GroupID, q any) (T, error) {
+func queryGroup[T proto.Message](ctx context.Context, r *Router, id consensus.GroupID, q proto.Message) (T, error) {
 	j := &routing.QueryRequest{Query: q}
 	return awaitAnswer[T](ctx, r, r.core.NewLeaderRequest(id, j), j)
 }
 
-func queryNamespace[T any](ctx context.Context, r *Router, namespace string, q any) (T, error) {
+func queryNamespace[T proto.Message](ctx context.Context, r *Router, namespace string, q proto.Message) (T, error) {
 	j := &routing.QueryRequest{Query: q}
 	return awaitAnswer[T](ctx, r, r.core.NewRequestByHash(lease.HashNamespace(namespace), j), j)
 }
 
-func awaitAnswer[T any](ctx context.Context, r *Router, e *routing.LeaderRequest, j *routing.QueryRequest) (T, error) {
+func awaitAnswer[T proto.Message](ctx context.Context, r *Router, e *routing.LeaderRequest, j *routing.QueryRequest) (T, error) {
 	if err := r.runRequest(ctx, e); err != nil {
 		j.Err = err
 	}
@@ -293,7 +295,7 @@ func knownAgeMillis(millis *int64) *int64 {
 	return millis
 }
 
-func (r *Router) runNamespaceScans(ctx context.Context, query any) []*routing.NamespaceScan {
+func (r *Router) runNamespaceScans(ctx context.Context, query proto.Message) []*routing.NamespaceScan {
 	requests, scans := r.core.NewNamespaceScans(query)
 	forEachParallel(len(requests), func(i int) {
 		if err := r.runRequest(ctx, requests[i]); err != nil {
@@ -303,6 +305,6 @@ func (r *Router) runNamespaceScans(ctx context.Context, query any) []*routing.Na
 	return scans
 }
 
-func scanAllGroups[T any](ctx context.Context, r *Router, query any) ([]T, error) {
+func scanAllGroups[T proto.Message](ctx context.Context, r *Router, query proto.Message) ([]T, error) {
 	return routing.ScanAnswers[T](r.runNamespaceScans(ctx, query))
 }

@@ -137,7 +137,7 @@ func (w *world) Call(to consensus.NodeID, payload []byte, done func([]byte, erro
 			done(nil, err)
 			return
 		}
-		done(routing.EncodeAnswer(1, r, err), nil)
+		done(routing.EncodeAnswer(r, err), nil)
 	})
 	return func() {}
 }

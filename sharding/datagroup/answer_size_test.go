@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 	"lockd/consensus/transport"
 	"lockd/lease"
@@ -20,8 +22,8 @@ func TestAnswersHaveAGreatestSize(t *testing.T) {
 	r := newRig(t)
 	var answer any
 	var err error
-	answered := func(got any, failed error) {
-		raw := routing.EncodeAnswer(1, got, failed)
+	answered := func(got proto.Message, failed error) {
+		raw := routing.EncodeAnswer(got, failed)
 		if len(raw) > transport.MaxAnswerBytes*2/3 {
 			t.Errorf("%T has %d bytes", got, len(raw))
 		}
@@ -32,7 +34,7 @@ func TestAnswersHaveAGreatestSize(t *testing.T) {
 		r.pass(0) // some answers need several entries
 		return answer, err
 	}
-	query := func(q any) (any, error) {
+	query := func(q proto.Message) (any, error) {
 		routing.QueryReplica(r, q, (&routing.ReplicaCall{Replica: r, Answered: answered}).Applied)
 		r.pass(0)
 		return answer, err

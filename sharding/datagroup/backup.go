@@ -41,15 +41,15 @@ type groupBackup struct {
 }
 
 // answerBackupQuery carries out a step of a backup.
-func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuery) any {
+func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuery) queryReply {
 	if l.isUninitialized() {
-		return routing.ErrUninitializedGroup
+		return queryReply{err: routing.ErrUninitializedGroup}
 	}
 	l.now = now
 	x := &l.groupBackup
 	if q.Step == shardpb.BackupStep_BACKUP_HOLD_COMMITS && (q.Backup != x.backupNumber || q.Attempt > x.snapshotAttempt) {
 		if x.backupNumber != 0 && q.Backup != x.backupNumber && !x.isComplete() {
-			return routing.ErrBackupBusy
+			return queryReply{err: routing.ErrBackupBusy}
 		}
 		l.endGroupBackup()
 		l.groupBackup = groupBackup{backupNumber: q.Backup, snapshotAttempt: q.Attempt, holdsCommits: true}
@@ -61,18 +61,18 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 		l.scheduleTask(IdleBackupTimeout, l.endIdleBackup)
 	}
 	if q.Backup != x.backupNumber || q.Attempt != x.snapshotAttempt {
-		return routing.ErrSnapshotInterrupted
+		return queryReply{err: routing.ErrSnapshotInterrupted}
 	}
 	x.lastUsedAt = now
 	switch q.Step {
 	case shardpb.BackupStep_BACKUP_HOLD_COMMITS, shardpb.BackupStep_BACKUP_TAKE_SNAPSHOT, shardpb.BackupStep_BACKUP_RESUME_COMMITS:
 		if !x.holdsCommits {
-			return routing.ErrSnapshotInterrupted
+			return queryReply{err: routing.ErrSnapshotInterrupted}
 		}
 	}
 	switch q.Step {
 	case shardpb.BackupStep_BACKUP_HOLD_COMMITS:
-		return &shardpb.BackupChunk{NoCommitPending: !l.isCommitting()}
+		return queryReply{message: &shardpb.BackupChunk{NoCommitPending: !l.isCommitting()}}
 	case shardpb.BackupStep_BACKUP_TAKE_SNAPSHOT:
 		if x.nextChunk == nil {
 			x.nextChunk, x.stopChunks = iter.Pull(snapshotChunks(l.shard.State.Snapshot()))
@@ -85,7 +85,7 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 	default:
 		return l.nextBackupChunk(q.ChunkIndex)
 	}
-	return &shardpb.BackupChunk{}
+	return queryReply{message: &shardpb.BackupChunk{}}
 }
 
 // isComplete tells whether all chunks were read.
@@ -122,16 +122,16 @@ func (l *shardLeader) resumeCommits() {
 }
 
 // nextBackupChunk returns the next chunk, or the last one again if its answer was lost.
-func (l *shardLeader) nextBackupChunk(seq uint64) any {
+func (l *shardLeader) nextBackupChunk(seq uint64) queryReply {
 	x := &l.groupBackup
 	switch {
 	case x.nextChunk == nil, seq == 0, seq != x.lastChunkSeq && seq != x.lastChunkSeq+1:
-		return routing.ErrSnapshotInterrupted
+		return queryReply{err: routing.ErrSnapshotInterrupted}
 	case seq == x.lastChunkSeq+1:
 		x.lastChunk, _ = x.nextChunk()
 		x.lastChunkSeq = seq
 	}
-	return &shardpb.BackupChunk{Chunk: x.lastChunk}
+	return queryReply{message: &shardpb.BackupChunk{Chunk: x.lastChunk}}
 }
 
 func (l *shardLeader) endIdleBackup() {

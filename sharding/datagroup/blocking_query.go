@@ -31,8 +31,8 @@ const (
 // blockingQuery is a query that waits at a leader.
 type blockingQuery struct {
 	waitsFor lockName // a lock, or with the name "" the events of a namespace
-	// tryAnswer returns the answer, or nil while the query has to wait.
-	tryAnswer func(now time.Duration) any
+	// tryAnswer returns the answer, or the zero reply while the query has to wait.
+	tryAnswer func(now time.Duration) queryReply
 	cleanUp   func() // releases the resources of tryAnswer
 	promise   *routing.Promise
 
@@ -49,17 +49,17 @@ type blockingQueries struct {
 
 // answerOrBlock returns the answer of a query, or a promise of it if the query has to
 // wait.
-func (l *shardLeader) answerOrBlock(now time.Duration, q *blockingQuery) any {
+func (l *shardLeader) answerOrBlock(now time.Duration, q *blockingQuery) queryReply {
 	answer := q.tryAnswer(now)
-	if answer == nil && l.blockingQueries.waitingCount < maxBlockingQueries {
+	if answer == (queryReply{}) && l.blockingQueries.waitingCount < maxBlockingQueries {
 		l.blockingQueries.waitingCount++
-		q.promise = &routing.Promise{OnAbandon: func() { l.blockingQueries.removeQuery(q); q.settle(routing.ErrNoAnswer) }}
+		q.promise = &routing.Promise{OnAbandon: func() { l.blockingQueries.removeQuery(q); q.settle(queryReply{err: routing.ErrNoAnswer}) }}
 		l.blockingQueries.addQuery(q)
-		return q.promise
+		return queryReply{pending: q.promise}
 	}
 	q.cleanUp()
-	if answer == nil {
-		return consensus.ErrOverloaded
+	if answer == (queryReply{}) {
+		return queryReply{err: consensus.ErrOverloaded}
 	}
 	return answer
 }
@@ -125,7 +125,7 @@ func (l *shardLeader) answerWoken() {
 		looked++
 		q := next.Value.(*blockingQuery)
 		q.waitList.Remove(next)
-		if answer := q.tryAnswer(l.now); answer == nil {
+		if answer := q.tryAnswer(l.now); answer == (queryReply{}) {
 			b.addQuery(q)
 		} else {
 			b.waitingCount--
@@ -135,14 +135,10 @@ func (l *shardLeader) answerWoken() {
 }
 
 // settle answers a query that is no longer in a list.
-func (q *blockingQuery) settle(answer any) {
+func (q *blockingQuery) settle(answer queryReply) {
 	q.promise.OnAbandon = nil
 	q.cleanUp()
-	if later, ok := answer.(*routing.Promise); ok { // an intent on the lock is resolved first
-		later.Then(q.promise.Settle)
-		return
-	}
-	q.promise.Settle(answer, nil)
+	answer.settle(q.promise)
 }
 
 // failBlockingQueries answers all queries with an error when the leadership has ended.
@@ -150,17 +146,17 @@ func (l *shardLeader) failBlockingQueries() {
 	l.blockingQueries.wakeAllQueries()
 	for _, same := range l.blockingQueries.wokenLists {
 		for e := same.Front(); e != nil; e = e.Next() {
-			e.Value.(*blockingQuery).settle(&consensus.NotLeaderError{Group: l.shard.id})
+			e.Value.(*blockingQuery).settle(queryReply{err: l.errNotDone()})
 		}
 	}
 }
 
 // awaitLock answers a read of a lock when the lock's index is greater than q.After.
-func (s *Shard) awaitLock(now time.Duration, q *shardpb.LockQuery) any {
+func (s *Shard) awaitLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 	hash := lease.HashNamespace(q.Namespace)
-	return s.leader.answerOrBlock(now, &blockingQuery{waitsFor: lockName{q.Namespace, q.Lock}, cleanUp: func() {}, tryAnswer: func(now time.Duration) any {
+	return s.leader.answerOrBlock(now, &blockingQuery{waitsFor: lockName{q.Namespace, q.Lock}, cleanUp: func() {}, tryAnswer: func(now time.Duration) queryReply {
 		if s.State.IsHashFrozen(hash) || s.State.OwnsHash(hash) && s.State.LockIndex(q.Namespace, q.Lock) <= q.After {
-			return nil // a frozen lock cannot change
+			return queryReply{} // a frozen lock cannot change
 		}
 		return s.readLock(now, q)
 	}})
@@ -168,19 +164,19 @@ func (s *Shard) awaitLock(now time.Duration, q *shardpb.LockQuery) any {
 
 // readEvents returns events of a namespace after an index. If there are many, it returns
 // only the first of them.
-func (s *Shard) readEvents(now time.Duration, q *shardpb.EventsQuery) any {
+func (s *Shard) readEvents(now time.Duration, q *shardpb.EventsQuery) queryReply {
 	sub := s.EventFeed.Subscribe(q.Namespace, q.After)
-	return s.leader.answerOrBlock(now, &blockingQuery{waitsFor: lockName{q.Namespace, ""}, cleanUp: sub.Close, tryAnswer: func(time.Duration) any {
+	return s.leader.answerOrBlock(now, &blockingQuery{waitsFor: lockName{q.Namespace, ""}, cleanUp: sub.Close, tryAnswer: func(time.Duration) queryReply {
 		switch {
 		case s.State.IsHashFrozen(sub.namespaceHash) && q.Wait:
-			return nil
+			return queryReply{}
 		case !s.State.OwnsHash(sub.namespaceHash):
-			return lease.ErrWrongGroup
+			return queryReply{err: lease.ErrWrongGroup}
 		}
 		events, lost := sub.NextEvents()
 		if events == nil && !lost && q.Wait {
-			return nil
+			return queryReply{}
 		}
-		return &shardpb.Events{Events: events, Lost: lost, Last: sub.SeenIndex()}
+		return queryReply{message: &shardpb.Events{Events: events, Lost: lost, Last: sub.SeenIndex()}}
 	}})
 }

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -23,7 +25,7 @@ func (r *rig) await(query any) *waitingQuery {
 	answer := r.s.Query(r.now, r.now, query)
 	if d, ok := answer.(*routing.Promise); ok {
 		a.d = d
-		d.Then(func(answer any, err error) { a.answer, a.err = answer, err })
+		d.Then(func(answer proto.Message, err error) { a.answer, a.err = answer, err })
 	} else {
 		a.answer = answer
 	}
@@ -70,7 +72,7 @@ func TestBlockingQueryWakesForItsLockOnly(t *testing.T) {
 	}
 	waits := r.awaitLock("l")
 	r.depose()
-	if waits.answer == nil {
+	if waits.err == nil {
 		t.Error("a blocking query did not end when the leader changed")
 	}
 }

@@ -20,17 +20,16 @@ import (
 
 // acquireDirectly sends an acquire to the group of its locks. A quorum has confirmed the leadership after
 // the acquire had arrived, so the lease was alive, and the remaining time of its TTL is certain (R5).
-func (c *coordinator) acquireDirectly(q *shardpb.AcquireQuery) any {
+func (c *coordinator) acquireDirectly(q *shardpb.AcquireQuery) queryReply {
 	l, op := c.leader, q.Command.GetAcquire()
 	if len(op.GetLocks()) == 0 || !l.shard.State.AddressToLockGroup(op) {
-		return &leasepb.Result{Code: leasepb.Code_NEEDS_TRANSACTION}
+		return queryReply{message: &leasepb.Result{Code: leasepb.Code_NEEDS_TRANSACTION}}
 	}
 	d := l.newPromise(routing.ErrLeaderChanged)
 	var sent *outgoing
-	sent = l.send(lease.HashNamespace(op.Locks[0].Namespace), routing.Message{Command: q.Command}, participantTimeout, func(now time.Duration, answer any, err error) {
-		r, ok := answer.(*leasepb.Result)
+	sent = sendMessage(l, lease.HashNamespace(op.Locks[0].Namespace), routing.Message{Command: q.Command}, participantTimeout, func(now time.Duration, r *leasepb.Result, err error) {
 		switch {
-		case err == nil && ok:
+		case err == nil:
 		case sent.MaybeDone:
 			d.Settle(nil, routing.ErrLeaderChanged)
 			return
@@ -51,7 +50,7 @@ func (c *coordinator) acquireDirectly(q *shardpb.AcquireQuery) any {
 		l.completeResult(now, whole)
 		d.Settle(whole, nil)
 	})
-	return d
+	return queryReply{pending: d}
 }
 
 // idleLeaseTime is the longest time for which a group keeps a remote lease that has no locks in a

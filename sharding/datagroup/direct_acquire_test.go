@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -16,7 +18,7 @@ func (h *homeRig) acquireDirectly(n int, namespace, lock string) (rep *reply, c 
 	rep = &reply{}
 	cmd := h.acquire(n, lock, 0, 0)
 	cmd.GetAcquire().Locks[0].Namespace = h.namespaceNamed(namespace)
-	c = &routing.ReplicaCall{Replica: h, Answered: func(answer any, err error) {
+	c = &routing.ReplicaCall{Replica: h, Answered: func(answer proto.Message, err error) {
 		rep.result, _ = answer.(*leasepb.Result)
 		rep.err, rep.heard = err, true
 	}}

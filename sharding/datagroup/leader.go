@@ -36,7 +36,6 @@ type shardLeader struct {
 	delayedTasks    []delayedTask
 	exportedRange   exportedRange // the last one that was encoded
 	groupBackup     groupBackup
-	undispatched    []*outgoing
 	openPromises    []*routing.Promise // and settled ones, until newPromise removes them
 	blockingQueries blockingQueries
 }
@@ -169,9 +168,9 @@ func (l *shardLeader) reservedLocks(now time.Duration, a *leasepb.Acquire) (rese
 
 // renewLeases answers a keepalive. A quorum confirmed the leadership after the keepalive
 // arrived, so no other leader has ended a lease that is alive in this state (R5).
-func (l *shardLeader) renewLeases(now, received time.Duration, k routing.KeepaliveQuery) *shardpb.Renewals {
+func (l *shardLeader) renewLeases(now, received time.Duration, k *shardpb.KeepaliveQuery) *shardpb.Renewals {
 	answer := &shardpb.Renewals{}
-	for id := range slices.Chunk(k, len(lease.ID{})) {
+	for id := range slices.Chunk(k.Leases, len(lease.ID{})) {
 		answer.Renewals = append(answer.Renewals, l.renewLease(now, received, lease.ID(id)))
 	}
 	return answer
@@ -208,20 +207,20 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 // changeTTL renews a lease and gives it another TTL. No answer that its holder got before
 // becomes wrong: the timer is never shortened, and the log has for how long the lease must
 // still live if that is longer than the new TTL. The answer is the lease.
-func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTTL) any {
+func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTTL) queryReply {
 	id, ttl := lease.IDFromBytes(q.Lease), time.Duration(q.TtlMs)*time.Millisecond
 	tm := l.timers.leaseTimers.timersByID[id]
 	if tm != nil && (tm.isTTLChanging || l.checkpoints.renewCheckpoint(tm)) {
-		return routing.ErrExpiring // the next change must know what the answer to this one promises
+		return queryReply{err: routing.ErrExpiring} // the next change must know what the answer to this one promises
 	}
 	if tm != nil {
 		tm.fullDuration = min(tm.fullDuration, ttl) // for keepalives until the entry is applied
 	}
 	switch l.renewLease(now, received, id).Outcome {
 	case shardpb.Renewed_RENEWED_WRONG_GROUP:
-		return lease.ErrWrongGroup
+		return queryReply{err: lease.ErrWrongGroup}
 	case shardpb.Renewed_RENEWED_EXPIRING:
-		return routing.ErrExpiring
+		return queryReply{err: routing.ErrExpiring}
 	}
 	v, found := l.shard.State.Lease(id)
 	if !found || v.TtlMs == q.TtlMs {
@@ -235,15 +234,15 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 		case tm != nil && tm.heapIndex == firingIndex:
 			d.Settle(nil, routing.ErrExpiring) // the Expire was proposed behind this entry
 		default:
-			d.Settle(l.shard.readLease(l.now, q.Lease), nil)
+			l.shard.readLease(l.now, q.Lease).settle(d)
 		}
 	}
 	if tm == nil { // a one-shot lease that waits: nothing is promised
 		l.proposeChangeLease(id, ttl, 0, answer)
-		return d
+		return queryReply{pending: d}
 	}
 	l.proposeTTL(tm, ttl, l.timers.leaseTimers.remainingTime(now, tm), answer)
-	return d
+	return queryReply{pending: d}
 }
 
 // proposeTTL proposes another TTL for a lease with a timer. promised is how long the lease must

@@ -220,15 +220,15 @@ func (c *leaderCheckpoints) distrustMovedTimers(changes []lease.TimerChange, isT
 }
 
 // checkpointAll answers a CheckpointQuery.
-func (c *leaderCheckpoints) checkpointAll(now time.Duration) any {
+func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	c.leader.now = now
 	c.leader.timers.leaseTimers.queueAllCheckpoints(now)
 	c.leader.timers.lockDelayTimers.queueAllCheckpoints(now)
 	if len(c.leader.timers.leaseTimers.dueCheckpoints)+len(c.leader.timers.lockDelayTimers.dueCheckpoints) == 0 {
-		return routing.CheckpointQuery{}
+		return queryReply{}
 	}
 	d := c.leader.newPromise(routing.ErrLeaderChanged)
 	c.awaitedCheckpoints = append(c.awaitedCheckpoints, d)
 	c.leader.scheduleTask(maxTransferDelay, func() { d.Settle(nil, nil) })
-	return d
+	return queryReply{pending: d}
 }

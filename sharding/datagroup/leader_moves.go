@@ -30,15 +30,15 @@ type exportedRange struct {
 // exportChunk returns a chunk of the range that is frozen for a move, or an empty ExportedChunk if
 // there is no such range or chunk. For move 0, which does not exist, it only tells whether
 // the group is initialized.
-func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) any {
+func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) queryReply {
 	if l.isUninitialized() {
-		return routing.ErrUninitializedGroup
+		return queryReply{err: routing.ErrUninitializedGroup}
 	}
 	if l.exportedRange.moveNumber != q.Move {
 		l.exportedRange = exportedRange{}
 		frozen := l.shard.State.FrozenRange(q.Move)
 		if frozen == nil {
-			return &shardpb.ExportedChunk{}
+			return queryReply{message: &shardpb.ExportedChunk{}}
 		}
 		var b bytes.Buffer
 		if err := frozen.Encode(&b); err != nil {
@@ -48,11 +48,11 @@ func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) any {
 	}
 	chunks := l.exportedRange.chunks
 	if q.ChunkIndex >= uint64(len(chunks)) {
-		return &shardpb.ExportedChunk{}
+		return queryReply{message: &shardpb.ExportedChunk{}}
 	}
-	return &shardpb.ExportedChunk{
+	return queryReply{message: &shardpb.ExportedChunk{
 		Chunk: chunks[q.ChunkIndex], ChunkCount: uint64(len(chunks)), Checksum: l.exportedRange.checksum, Format: l.exportedRange.requiredFormat,
-	}
+	}}
 }
 
 // countInRanges counts the records in ranges. With q.MaxRecords it counts only the first part of

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -87,8 +89,8 @@ func (l *shardLeader) scheduleTask(pause time.Duration, do func()) {
 	l.delayedTasks = append(l.delayedTasks, delayedTask{dueAt: l.now + pause, action: do})
 }
 
-// runDueTasks calls the delayed tasks that are due, wakes the transactions that have paused
-// or waited for long enough, and fails the requests that could not be dispatched.
+// runDueTasks calls the delayed tasks that are due, and wakes the transactions that have paused
+// or waited for long enough.
 func (l *shardLeader) runDueTasks() {
 	due := l.delayedTasks
 	l.delayedTasks = nil
@@ -109,11 +111,6 @@ func (l *shardLeader) runDueTasks() {
 			l.coordinator.attemptWakeAt = consensus.EarlierTime(l.coordinator.attemptWakeAt, d.wakeAt)
 		}
 	}
-	unsent := l.undispatched
-	l.undispatched = nil
-	for _, o := range unsent {
-		l.deliver(l.now, o)
-	}
 }
 
 // reportUnusedNamespaces tells home groups in which namespaces their leases have no locks
@@ -132,8 +129,8 @@ func (l *shardLeader) reportUnusedNamespaces() {
 			cmd.Leases = append(cmd.Leases, &leasepb.EmptyRemoteLease{Lease: d.Lease[:], Namespace: d.Namespace, DecisionNumber: d.DecisionNumber})
 			return true
 		})
-		l.send(home, routing.Message{Command: &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_RemoteLeasesEmpty{RemoteLeasesEmpty: cmd}}},
-			routing.GoneWithin, func(time.Duration, any, error) {})
+		sendMessage(l, home, routing.Message{Command: &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_RemoteLeasesEmpty{RemoteLeasesEmpty: cmd}}},
+			routing.GoneWithin, func(time.Duration, *leasepb.Result, error) {})
 	}
 }
 
@@ -213,27 +210,24 @@ func (l *shardLeader) continueUnfinished() {
 // sender sends the command to the next leader.
 func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result) *routing.Promise {
 	d := l.newPromise(routing.ErrLeaderChanged)
-	rest := func(answer any, err error) {
+	rest := &routing.ReplicaCall{Answered: func(answer proto.Message, err error) {
 		r, ok := answer.(*leasepb.Result)
 		switch {
 		case err != nil || !ok:
 			d.Settle(nil, routing.ErrLeaderChanged)
-			return
 		case r.Code == leasepb.Code_WRONG_GROUP: // the remaining locks belong to another group now
 			d.Settle(nil, routing.ErrNamespaceMoving)
-			return
 		case r.Code == leasepb.Code_NOT_HOLDER, r.Code == leasepb.Code_LEASE_NOT_FOUND: // the remaining locks are free already
-			r = part
-			r.More, r.LastToken = false, 0
+			part.More, part.LastToken = false, 0
+			d.Settle(part, nil)
 		case r.Code != leasepb.Code_OK:
 			d.Settle(nil, routing.ErrLeaderChanged)
-			return
 		default:
 			r.Released = slices.Concat(part.Released, r.Released)
 			r.Cancelled = r.Cancelled || part.Cancelled
+			d.Settle(r, nil)
 		}
-		d.Settle(r, nil)
-	}
+	}}
 	again := lease.RemainingCommand(cmd, part)
 	again.Term = l.term
 	l.noteLosses(part.UnnotedLosses, func(err error) {
@@ -241,7 +235,7 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 			d.Settle(nil, err)
 			return
 		}
-		l.proposals = append(l.proposals, consensus.Proposal{Data: shardpb.MustMarshal(again), RequiredTerm: l.term, Done: routing.WhenSettled(rest)})
+		l.proposals = append(l.proposals, consensus.Proposal{Data: shardpb.MustMarshal(again), RequiredTerm: l.term, Done: rest.Applied})
 	})
 	return d
 }
@@ -270,7 +264,7 @@ func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, done func(error)) {
 	open := len(parts)
 	for _, locks := range parts {
 		note := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_NoteLostLocks{NoteLostLocks: &leasepb.NoteLostLocks{Locks: locks}}}
-		l.send(lease.IDFromBytes(locks[0].Lease).HomeHash(), routing.Message{Command: note}, participantTimeout, func(_ time.Duration, _ any, err error) {
+		sendMessage(l, lease.IDFromBytes(locks[0].Lease).HomeHash(), routing.Message{Command: note}, participantTimeout, func(_ time.Duration, _ *leasepb.Result, err error) {
 			failed = cmp.Or(failed, err)
 			if open--; open == 0 {
 				done(failed)

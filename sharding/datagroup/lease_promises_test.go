@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -98,7 +100,7 @@ func (k *promiseKeeper) step() {
 		}
 		k.note("lease %d is to have the TTL %v", n, ttl)
 		if told(); a.d != nil {
-			a.d.Then(func(answer any, err error) {
+			a.d.Then(func(answer proto.Message, err error) {
 				a.answer, a.err = answer, err
 				told()
 			})

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
@@ -159,7 +161,7 @@ func TestUnconfirmedEndOfALeaseIsUnknown(t *testing.T) {
 		t.Fatalf("wants %+v", w)
 	}
 	answered := false
-	routing.NewCall(func(any, error) { answered = true }).Ask(h.now, h.rig, nil, e)
+	routing.NewCall(func(proto.Message, error) { answered = true }).Ask(h.now, h.rig, nil, e)
 	h.pass(0)
 	drop := h.next()
 	h.pass(routing.AnswerTimeout)

@@ -1,10 +1,13 @@
 package datagroup
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
 	"lockd/lease"
@@ -149,21 +152,44 @@ func (s *Shard) CollectProposals(now, resumed time.Duration) (proposals []consen
 // ExpectQuery implements consensus.StateMachine: a lease does not expire while a keepalive
 // that arrived in time waits for its confirmation.
 func (s *Shard) ExpectQuery(received time.Duration, query any) {
-	k, ok := query.(routing.KeepaliveQuery)
+	k, ok := query.(*shardpb.KeepaliveQuery)
 	if !ok || s.leader == nil {
 		return
 	}
-	for id := range slices.Chunk(k, len(lease.ID{})) {
+	for id := range slices.Chunk(k.Leases, len(lease.ID{})) {
 		s.leader.timers.leaseTimers.expectRenewal(received, lease.ID(id))
 	}
 }
 
-// Query implements consensus.StateMachine. The answer is an error, an *Promise, or of
-// the type that belongs to the query.
+// queryReply is the reply to a query: a message, an error, or the promise of one of them.
+type queryReply struct {
+	message proto.Message
+	err     error
+	pending *routing.Promise
+}
+
+// settle passes the reply on to a promise, as soon as it is known.
+func (r queryReply) settle(d *routing.Promise) {
+	if r.pending != nil {
+		r.pending.Then(d.Settle)
+		return
+	}
+	d.Settle(r.message, r.err)
+}
+
+// Query implements consensus.StateMachine. Its result is for routing.ReplicaCall.Applied.
 func (s *Shard) Query(now, received time.Duration, query any) any {
+	r := s.answerQuery(now, received, query)
+	if r.pending != nil {
+		return r.pending
+	}
+	return cmp.Or[any](r.err, r.message)
+}
+
+func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 	switch q := query.(type) {
-	case routing.KeepaliveQuery:
-		return s.leader.renewLeases(now, received, q)
+	case *shardpb.KeepaliveQuery:
+		return queryReply{message: s.leader.renewLeases(now, received, q)}
 	case *shardpb.LockQuery:
 		if q.Wait {
 			return s.awaitLock(now, q)
@@ -173,9 +199,9 @@ func (s *Shard) Query(now, received time.Duration, query any) any {
 		return s.readEvents(now, q)
 	case StaleLockQuery:
 		if !s.ownsNamespace(q.Namespace) {
-			return lease.ErrWrongGroup
+			return queryReply{err: lease.ErrWrongGroup}
 		}
-		return s.State.Lock(q.Namespace, q.Lock)
+		return queryReply{message: s.State.Lock(q.Namespace, q.Lock)}
 	case *shardpb.LeaseQuery:
 		return s.readLease(now, q.Lease)
 	case routing.CheckpointQuery:
@@ -188,7 +214,7 @@ func (s *Shard) Query(now, received time.Duration, query any) any {
 		return s.listLeases(now, q)
 	case *shardpb.NamespacesQuery:
 		names, next := s.State.Namespaces(q.After, int(q.Limit))
-		return &shardpb.Page{Namespaces: names, More: next != "", Ranges: s.activeRanges()}
+		return queryReply{message: &shardpb.Page{Namespaces: names, More: next != "", Ranges: s.activeRanges()}}
 	case *shardpb.WaitsQuery:
 		return s.listWaits(now, q)
 	case *shardpb.AcquireQuery:
@@ -198,17 +224,17 @@ func (s *Shard) Query(now, received time.Duration, query any) any {
 	case *shardpb.RemoteLeaseQuery:
 		return s.readRemoteLease(now, q)
 	case *shardpb.TransactionsQuery:
-		return s.leader.inFlight(now)
+		return queryReply{message: s.leader.inFlight(now)}
 	case *shardpb.MembersQuery:
-		return &shardpb.Members{Namespaces: uint64(s.State.Stats().Namespaces)} // the caller adds the members
+		return queryReply{message: &shardpb.Members{Namespaces: uint64(s.State.Stats().Namespaces)}} // the caller adds the members
 	case *shardpb.CountQuery:
-		return s.countInRanges(q)
+		return queryReply{message: s.countInRanges(q)}
 	case *shardpb.ExportedChunkQuery:
 		return s.leader.exportChunk(q)
 	case *shardpb.BackupQuery:
 		return s.leader.answerBackupQuery(now, q)
 	}
-	return fmt.Errorf("group %d does not implement the query %T", s.id, query)
+	return queryReply{err: fmt.Errorf("group %d does not implement the query %T", s.id, query)}
 }
 
 // Snapshot implements consensus.StateMachine.
@@ -235,9 +261,9 @@ func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 }
 
 // ServeCommand proposes a command that another node has sent, and calls answered with the outcome.
-// g is this replica. cancel tells that the sender does not need the answer any more, or that the
+// g is this replica. cancel tells that the sender does not need the answer proto.Message more, or that the
 // link to it is lost.
-func (s *Shard) ServeCommand(g routing.GroupClient, command []byte, term uint64, answered func(answer any, err error)) (cancel func(linkLost bool)) {
+func (s *Shard) ServeCommand(g routing.GroupClient, command []byte, term uint64, answered func(answer proto.Message, err error)) (cancel func(linkLost bool)) {
 	c := &routing.ReplicaCall{Replica: g, Answered: answered}
 	g.Propose(consensus.Proposal{Data: command, RequiredTerm: term, Done: c.Applied})
 	return func(linkLost bool) {

@@ -17,25 +17,25 @@ func (s *Shard) ownsNamespace(namespace string) bool {
 	return s.State.OwnsHash(lease.HashNamespace(namespace))
 }
 
-func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) any {
-	return s.leader.participant.readResolved(now, func(now time.Duration) (any, []lease.Intent) {
+func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
+	return s.leader.participant.readResolved(now, func(now time.Duration) (queryReply, []lease.Intent) {
 		if !s.ownsNamespace(q.Namespace) {
-			return lease.ErrWrongGroup, nil // the namespace may have moved while the read was blocked
+			return queryReply{err: lease.ErrWrongGroup}, nil // the namespace may have moved while the read was blocked
 		}
 		v := s.State.Lock(q.Namespace, q.Lock)
 		v.Found = q.Token != 0 && s.State.IsHeldUnderToken(q.Namespace, q.Lock, q.Token) ||
 			len(q.Lease) > 0 && s.State.HoldsLock(lease.IDFromBytes(q.Lease), q.Namespace, q.Lock)
 		s.leader.fillLockTimes(now, v)
-		return v, s.State.Reservation(q.Namespace, q.Lock)
+		return queryReply{message: v}, s.State.Reservation(q.Namespace, q.Lock)
 	})
 }
 
 // readRemoteLease returns the locks that a remote lease holds in some namespaces.
-func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) any {
+func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) queryReply {
 	id := lease.IDFromBytes(q.Lease)
-	return s.leader.participant.readResolved(now, func(time.Duration) (any, []lease.Intent) {
+	return s.leader.participant.readResolved(now, func(time.Duration) (queryReply, []lease.Intent) {
 		if slices.ContainsFunc(q.Namespaces, func(n string) bool { return !s.ownsNamespace(n) }) {
-			return lease.ErrWrongGroup, nil
+			return queryReply{err: lease.ErrWrongGroup}, nil
 		}
 		v := &leasepb.LeaseView{Lease: q.Lease}
 		var met []lease.Intent
@@ -43,43 +43,43 @@ func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) 
 			held, intents := s.State.RemoteLease(id, n)
 			v.Locks, met = append(v.Locks, held...), append(met, intents...)
 		}
-		return v, met
+		return queryReply{message: v}, met
 	})
 }
 
-func (s *Shard) readLease(now time.Duration, raw []byte) any {
+func (s *Shard) readLease(now time.Duration, raw []byte) queryReply {
 	id := lease.IDFromBytes(raw)
 	if !s.State.OwnsHash(id.HomeHash()) {
-		return lease.ErrWrongGroup
+		return queryReply{err: lease.ErrWrongGroup}
 	}
 	v, ok := s.State.Lease(id)
 	if !ok {
-		return lease.ErrLeaseNotFound
+		return queryReply{err: lease.ErrLeaseNotFound}
 	}
 	v.ExpiresInMs, v.HeardMs = s.leader.leaseTimes(now, v.Lease)
-	return v
+	return queryReply{message: v}
 }
 
-func (s *Shard) listLocks(now time.Duration, q *shardpb.LocksQuery) any {
-	return s.leader.participant.readResolved(now, func(now time.Duration) (any, []lease.Intent) {
+func (s *Shard) listLocks(now time.Duration, q *shardpb.LocksQuery) queryReply {
+	return s.leader.participant.readResolved(now, func(now time.Duration) (queryReply, []lease.Intent) {
 		if !s.ownsNamespace(q.Namespace) {
-			return lease.ErrWrongGroup, nil
+			return queryReply{err: lease.ErrWrongGroup}, nil
 		}
 		page := lease.LockListOptions{Namespace: q.Namespace, NamePrefix: q.Prefix, StartAfter: q.After, HeldOnly: q.HeldOnly, Limit: int(q.Limit)}
 		locks, next, met := s.State.Locks(page)
 		for _, v := range locks {
 			s.leader.fillLockTimes(now, v)
 		}
-		return &shardpb.Page{Locks: locks, More: next != ""}, met
+		return queryReply{message: &shardpb.Page{Locks: locks, More: next != ""}}, met
 	})
 }
 
-func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) any {
+func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) queryReply {
 	if q.Namespace != "" && !s.ownsNamespace(q.Namespace) {
-		return lease.ErrWrongGroup
+		return queryReply{err: lease.ErrWrongGroup}
 	}
 	if q.LongestTtl {
-		return s.findLongestTTL(q)
+		return queryReply{message: s.findLongestTTL(q)}
 	}
 	leases, more := s.State.Leases(q.Namespace, lease.IDFromBytes(q.After), int(q.Limit))
 	for _, v := range leases {
@@ -89,7 +89,7 @@ func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) any {
 	if q.Namespace == "" {
 		page.Ranges = s.activeRanges()
 	}
-	return page
+	return queryReply{message: page}
 }
 
 // ttlScanLength is how many leases a group looks at in one turn for their TTL. That takes
@@ -120,7 +120,7 @@ const (
 	maxDeadlockHolders = 20
 )
 
-func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) any {
+func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) queryReply {
 	o := lease.WaitListOptions{Limit: int(q.Limit), HoldersOnly: q.HoldersOnly, MaxHolders: maxWaitHolders}
 	if q.HoldersOnly {
 		o.MaxHolders = maxDeadlockHolders
@@ -129,7 +129,7 @@ func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) any {
 	for _, v := range waits {
 		s.leader.fillLockTimes(now, v)
 	}
-	return &shardpb.Page{Locks: waits, More: more, WaitsCount: int64(s.State.Stats().Waiters), Ranges: s.activeRanges()}
+	return queryReply{message: &shardpb.Page{Locks: waits, More: more, WaitsCount: int64(s.State.Stats().Waiters), Ranges: s.activeRanges()}}
 }
 
 // The methods below add times to views. Only a leader has the timers.

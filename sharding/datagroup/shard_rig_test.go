@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -134,7 +136,7 @@ func (r *reply) code() leasepb.Code {
 // propose proposes a command as the router of this node does.
 func (r *rig) propose(cmd *leasepb.Command) *reply {
 	rep := &reply{}
-	c := &routing.ReplicaCall{Replica: r, Answered: func(answer any, err error) {
+	c := &routing.ReplicaCall{Replica: r, Answered: func(answer proto.Message, err error) {
 		rep.result, _ = answer.(*leasepb.Result)
 		rep.err, rep.heard = err, true
 	}}
@@ -158,7 +160,7 @@ func (r *rig) serve(cmd *leasepb.Command) (rep *reply, cancel func()) {
 // serveOverLink is serve for tests in which the link to the other node is lost.
 func (r *rig) serveOverLink(cmd *leasepb.Command) (rep *reply, cancel func(linkLost bool)) {
 	rep = &reply{}
-	cancel = r.s.ServeCommand(r, shardpb.MustMarshal(cmd), 0, func(answer any, err error) {
+	cancel = r.s.ServeCommand(r, shardpb.MustMarshal(cmd), 0, func(answer proto.Message, err error) {
 		rep.result, _ = answer.(*leasepb.Result)
 		rep.err, rep.heard = err, true
 	})
@@ -259,9 +261,9 @@ type renewal struct {
 	Ttl, ExpiresIn time.Duration
 }
 
-func keepaliveOf(n int) routing.KeepaliveQuery {
+func keepaliveOf(n int) *shardpb.KeepaliveQuery {
 	id := leaseID(n)
-	return id[:]
+	return &shardpb.KeepaliveQuery{Leases: id[:]}
 }
 
 func (r *rig) renewReceived(n int, received time.Duration) renewal {

@@ -245,7 +245,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	}}}
 	l.shard.requests.AddQuotas(cmd)
 	began := l.now
-	p.openPrepare = l.send(lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, queueWait+participantTimeout, func(now time.Duration, answer any, _ error) {
+	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, queueWait+participantTimeout, func(now time.Duration, answer *leasepb.Result, _ error) {
 		p.openPrepare = nil
 		l.observePhase(phasePrepare, now-began)
 		if l.coordinator.transactionAttempts[d.transaction.ID] == d && !d.deciding {
@@ -259,9 +259,8 @@ func transactionMessage(t lease.TransactionID) *leasepb.TransactionID {
 }
 
 // handleVote handles a participant's answer, or nil if it did not reply in time.
-func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespace, answer any) {
-	r, ok := answer.(*leasepb.Result)
-	if !ok {
+func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespace, r *leasepb.Result) {
+	if r == nil {
 		d.retryOrAbort(now)
 		return
 	}
@@ -402,7 +401,7 @@ func (c *coordinator) endAttempts(ids []lease.TransactionID) {
 		if t == nil {
 			for _, p := range d.participants {
 				if !p.inHomeGroup && (p.hasVoted() || p.openPrepare != nil) {
-					c.sendResolveIntents(d.transaction, p.namespace, func(time.Duration, any, error) {})
+					c.sendResolveIntents(d.transaction, p.namespace, func(time.Duration, *leasepb.Result, error) {})
 				}
 			}
 		}
@@ -462,7 +461,7 @@ type leaseInNamespace struct {
 
 func (c *coordinator) resolveIntentsIn(t *lease.Transaction, namespace string) {
 	began := c.leader.now
-	c.sendResolveIntents(t, namespace, func(now time.Duration, _ any, err error) {
+	c.sendResolveIntents(t, namespace, func(now time.Duration, _ *leasepb.Result, err error) {
 		if err != nil {
 			c.leader.scheduleTask(transactionRetryPause, func() { c.resolveIntentsIn(t, namespace) })
 			return
@@ -486,10 +485,10 @@ func (c *coordinator) noteIntentsResolved(in leaseInNamespace) {
 	}
 }
 
-func (c *coordinator) sendResolveIntents(t *lease.Transaction, namespace string, heard func(now time.Duration, answer any, err error)) {
+func (c *coordinator) sendResolveIntents(t *lease.Transaction, namespace string, heard func(now time.Duration, answer *leasepb.Result, err error)) {
 	cmd := finishCommand(t.ID, t.Lease, namespace, c.transactionOutcome(t))
 	cmd.AtUnixMs = c.leader.shard.requests.WallClock().UnixMilli()
-	c.leader.send(lease.HashNamespace(namespace), routing.Message{Command: cmd}, participantTimeout, heard)
+	sendMessage(c.leader, lease.HashNamespace(namespace), routing.Message{Command: cmd}, participantTimeout, heard)
 }
 
 // terminateRemoteLeases removes the locks of an ended lease in other groups, until each
@@ -515,9 +514,8 @@ func (c *coordinator) terminateRemoteLease(drop *leasepb.DropRemoteLease) {
 		return
 	}
 	cmd := &leasepb.Command{AtUnixMs: c.leader.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_DropRemoteLease{DropRemoteLease: drop}}
-	c.leader.send(lease.HashNamespace(drop.Namespace), routing.Message{Command: cmd}, participantTimeout, func(now time.Duration, answer any, err error) {
-		r, ok := answer.(*leasepb.Result)
-		if err != nil || !ok {
+	sendMessage(c.leader, lease.HashNamespace(drop.Namespace), routing.Message{Command: cmd}, participantTimeout, func(now time.Duration, r *leasepb.Result, err error) {
+		if err != nil {
 			c.leader.scheduleTask(transactionRetryPause, func() { c.terminateRemoteLease(drop) })
 			return
 		}

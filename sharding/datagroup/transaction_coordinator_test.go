@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -135,7 +137,7 @@ func (h *homeRig) refuses(e *sentRequest) {
 }
 
 // hear delivers an answer without a further turn of the shard.
-func (h *homeRig) hear(e *sentRequest, answer any) {
+func (h *homeRig) hear(e *sentRequest, answer proto.Message) {
 	e.request.Step(h.now, otherLeads, routing.RequestEvent{Answered: true, Answer: answer})
 	e.done(nil)
 }
@@ -836,7 +838,7 @@ func TestR4StatusQueryThatAborts(t *testing.T) {
 		if !ok || later.IsSettled {
 			t.Fatalf("answered %v before it was over", later)
 		}
-		later.Then(func(answer any, _ error) { answers = append(answers, answer) })
+		later.Then(func(answer proto.Message, _ error) { answers = append(answers, answer) })
 	}
 	h.pass(0)
 	h.expectDecision(leasepb.Verdict_VERDICT_ABORT)

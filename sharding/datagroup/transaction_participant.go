@@ -117,10 +117,10 @@ func (l *shardLeader) errNotDone() error { return &consensus.NotLeaderError{Grou
 // blockedRead is a read that met intents. It is answered when the home groups have told the
 // outcomes of all these transactions, in answers to queries that were sent after the read arrived.
 type blockedRead struct {
-	evaluate       func(now time.Duration) (answer any, met []lease.Intent)
-	answer         any  // the result at the time of the queries
-	openQueries    int  // queries without an answer
-	outcomeChanged bool // a transaction has ended, so the read must be evaluated again
+	evaluate       func(now time.Duration) (answer queryReply, met []lease.Intent)
+	answer         queryReply // the result at the time of the queries
+	openQueries    int        // queries without an answer
+	outcomeChanged bool       // a transaction has ended, so the read must be evaluated again
 	blockedUntil   time.Duration
 	promise        *routing.Promise
 }
@@ -128,15 +128,15 @@ type blockedRead struct {
 // readResolved answers a read, at once or when the transactions of all intents that it met
 // are resolved (R4). Transactions with their home in this group need no query, because the
 // state contains their outcomes.
-func (p *participant) readResolved(now time.Duration, eval func(time.Duration) (any, []lease.Intent)) any {
+func (p *participant) readResolved(now time.Duration, eval func(time.Duration) (queryReply, []lease.Intent)) queryReply {
 	r := &blockedRead{evaluate: eval, blockedUntil: now + routing.AnswerTimeout, promise: p.leader.newPromise(p.leader.errNotDone())}
 	p.evaluateRead(now, r)
 	if r.promise.IsSettled {
-		return r.promise.Answer
+		return r.answer
 	}
 	p.blockedReads = append(p.blockedReads, r)
 	p.scheduleResolving(r.blockedUntil)
-	return r.promise
+	return queryReply{pending: r.promise}
 }
 
 // evaluateRead evaluates a read and queries the status of each transaction that it meets.
@@ -157,7 +157,7 @@ func (p *participant) evaluateRead(now time.Duration, r *blockedRead) {
 		p.queryStatus(now, w)
 	}
 	if r.openQueries == 0 {
-		r.promise.Settle(answer, nil)
+		answer.settle(r.promise)
 	}
 }
 
@@ -170,7 +170,7 @@ func (p *participant) noteReadAnswer(now time.Duration, r *blockedRead, over boo
 	case r.outcomeChanged:
 		p.evaluateRead(now, r)
 	default:
-		r.promise.Settle(r.answer, nil)
+		r.answer.settle(r.promise)
 	}
 }
 
@@ -240,7 +240,7 @@ func (p *participant) queryStatus(now time.Duration, w *intentResolver) {
 	w.blockedReads = nil
 	q := &shardpb.TransactionQuery{Home: w.transactionID.HomeHash, Number: w.transactionID.Number, Abort: w.wantsAbort}
 	p.leader.shard.Metrics.statusQueries.Add(1)
-	p.leader.send(w.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer any, _ error) {
+	sendMessage(p.leader, w.transactionID.HomeHash, routing.Message{Query: q}, participantTimeout, func(heardAt time.Duration, answer *shardpb.TransactionOutcome, _ error) {
 		w.queryInFlight = false
 		p.handleStatus(heardAt, now, w, readers, answer)
 	})
@@ -257,8 +257,7 @@ func (p *participant) statusQueryInterval(w *intentResolver) time.Duration {
 // handleStatus handles the home group's answer to the query that was sent at asked. The answer is
 // nil if the home group did not reply. If the transaction has ended, handleStatus proposes the
 // Finish commands.
-func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, readers []*blockedRead, answer any) {
-	o, ok := answer.(*shardpb.TransactionOutcome)
+func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome) {
 	if o.GetOutcome() == shardpb.Outcome_OUTCOME_PENDING {
 		w.lastPendingAt = asked
 		for _, r := range readers {
@@ -274,7 +273,7 @@ func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, 
 	w.blockedReads = append(readers, w.blockedReads...)
 	w.queryStatusAt = now + transactionRetryPause // in case the Finish is not applied
 	p.scheduleResolver(w, w.queryStatusAt)
-	if !ok {
+	if o == nil {
 		return
 	}
 	for _, namespace := range p.leader.shard.State.ReservedNamespaces(w.transactionID, w.leaseID) {
@@ -446,14 +445,14 @@ func transactionID(m *leasepb.TransactionID) lease.TransactionID {
 // answerStatusQuery returns the outcome of a transaction that has its home in this group
 // (R12). Like every query it needs a confirmed leader, so the state contains every outcome
 // that a client was told.
-func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) any {
+func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) queryReply {
 	if !c.leader.shard.State.OwnsHash(q.Home) {
-		return lease.ErrWrongGroup
+		return queryReply{err: lease.ErrWrongGroup}
 	}
 	id := lease.TransactionID{HomeHash: q.Home, Number: q.Number}
 	t := c.leader.shard.State.Transaction(id)
 	if t == nil || t.Committed {
-		return c.transactionOutcome(t)
+		return queryReply{message: c.transactionOutcome(t)}
 	}
 	d := c.transactionAttempts[id]
 	if d == nil { // no attempt coordinates it
@@ -464,11 +463,11 @@ func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) any {
 		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, Detail: WithdrawnDetail}, nil)
 	}
 	if !q.Abort {
-		return &shardpb.TransactionOutcome{Outcome: shardpb.Outcome_OUTCOME_PENDING}
+		return queryReply{message: &shardpb.TransactionOutcome{Outcome: shardpb.Outcome_OUTCOME_PENDING}}
 	}
 	later := c.leader.newPromise(c.leader.errNotDone())
 	c.outcomePromises[id] = append(c.outcomePromises[id], later)
-	return later
+	return queryReply{pending: later}
 }
 
 // transactionOutcome returns the outcome of a transaction that is not pending. It is

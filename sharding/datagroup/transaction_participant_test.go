@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -83,16 +85,11 @@ type read struct {
 
 func (h *homeRig) read(lock string) *read {
 	r := &read{}
-	take := func(answer any, err error) {
+	take := func(answer proto.Message, err error) {
 		r.view, _ = answer.(*leasepb.LockView)
 		r.heard, r.err = true, err
 	}
-	answer := h.s.Query(h.now, h.now, &shardpb.LockQuery{Namespace: "jobs", Lock: lock})
-	if later, ok := answer.(*routing.Promise); ok {
-		later.Then(take)
-	} else {
-		take(answer, nil)
-	}
+	(&routing.ReplicaCall{Answered: take}).Applied(h.s.Query(h.now, h.now, &shardpb.LockQuery{Namespace: "jobs", Lock: lock}), nil)
 	return r
 }
 
@@ -166,7 +163,7 @@ func TestR4ListAsksAboutEveryIntent(t *testing.T) {
 	h.reserves(1, 5, "x")
 	token := h.reserves(2, 6, "y")
 	var page *shardpb.Page
-	h.s.Query(h.now, h.now, &shardpb.LocksQuery{Namespace: "jobs", Limit: 10}).(*routing.Promise).Then(func(answer any, _ error) {
+	h.s.Query(h.now, h.now, &shardpb.LocksQuery{Namespace: "jobs", Limit: 10}).(*routing.Promise).Then(func(answer proto.Message, _ error) {
 		page = answer.(*shardpb.Page)
 	})
 	sent := h.expect("query", "query")
@@ -188,7 +185,7 @@ func TestR4ReadOfARemoteLeaseAsksHome(t *testing.T) {
 	h := newHomeRig(t)
 	token, id := h.reserves(1, 5, "x"), h.remoteLeaseID(1)
 	var v *leasepb.LeaseView
-	h.s.Query(h.now, h.now, &shardpb.RemoteLeaseQuery{Namespaces: []string{"jobs"}, Lease: id[:]}).(*routing.Promise).Then(func(answer any, _ error) {
+	h.s.Query(h.now, h.now, &shardpb.RemoteLeaseQuery{Namespaces: []string{"jobs"}, Lease: id[:]}).(*routing.Promise).Then(func(answer proto.Message, _ error) {
 		v = answer.(*leasepb.LeaseView)
 	})
 	h.answerStatusQuery(h.expect("query")[0], committed("x", token))
@@ -522,7 +519,7 @@ func TestR4ListOfHeldLocksHasCommittedLocks(t *testing.T) {
 	h := newHomeRig(t)
 	token := h.reserves(1, 5, "x")
 	var page *shardpb.Page
-	h.s.Query(h.now, h.now, &shardpb.LocksQuery{Namespace: "jobs", HeldOnly: true, Limit: 10}).(*routing.Promise).Then(func(answer any, _ error) {
+	h.s.Query(h.now, h.now, &shardpb.LocksQuery{Namespace: "jobs", HeldOnly: true, Limit: 10}).(*routing.Promise).Then(func(answer proto.Message, _ error) {
 		page = answer.(*shardpb.Page)
 	})
 	h.answerStatusQuery(h.expect("query")[0], committed("x", token))

@@ -187,7 +187,7 @@ func (q *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Res
 	d, cancels := q.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, q.leader.shard.requests.WallClock().UnixMilli())
 	open := len(cancels)
 	for _, cancel := range cancels {
-		q.leader.send(lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}, routing.GoneWithin, func(_ time.Duration, _ any, err error) {
+		sendMessage(q.leader, lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}, routing.GoneWithin, func(_ time.Duration, _ *leasepb.Result, err error) {
 			if open--; open == 0 || err != nil {
 				d.Settle(&leasepb.Result{}, err)
 			}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -43,10 +44,7 @@ const (
 // that are up. The result depends only on the arguments.
 func Place(present Placement, hosts []Host, replicas int) Placement {
 	p := &placer{hosts: hosts, wanted: make(Placement), load: make(map[uint64]int)}
-	for g := range present {
-		p.groups = append(p.groups, g)
-	}
-	slices.Sort(p.groups)
+	p.groups = slices.Sorted(maps.Keys(present))
 	for _, state := range []HostState{HostUp, HostDown} {
 		p.keepReplicas(present, state, replicas)
 	}

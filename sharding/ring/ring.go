@@ -38,9 +38,6 @@ type Segment struct {
 	Group    consensus.GroupID
 }
 
-// FromSegments returns a ring with the segments of another one.
-func FromSegments(segments []Segment) *Ring { return newMergedRing(segments) }
-
 // Segments returns the segments of the ring. The caller must not change them.
 func (r *Ring) Segments() []Segment { return r.segments }
 
@@ -62,11 +59,11 @@ func New(weights []GroupWeight) *Ring {
 	})
 	points = slices.CompactFunc(points, func(a, b Segment) bool { return a.LastHash == b.LastHash })
 	// The hashes after the last virtual node belong to the first one.
-	return newMergedRing(append(points, Segment{math.MaxUint64, points[0].Group}))
+	return FromSegments(append(points, Segment{math.MaxUint64, points[0].Group}))
 }
 
-// newMergedRing returns a ring in which neighbouring segments of one group are merged.
-func newMergedRing(arcs []Segment) *Ring {
+// FromSegments returns a ring in which neighbouring segments of one group are merged.
+func FromSegments(arcs []Segment) *Ring {
 	r := &Ring{}
 	for _, a := range arcs {
 		if n := len(r.segments); n > 0 && (r.segments[n-1].Group == a.Group || r.segments[n-1].LastHash == a.LastHash) {
@@ -147,7 +144,7 @@ func (r *Ring) WithRanges(ranges []*leasepb.HashRange, group consensus.GroupID) 
 		}
 		arcs = append(arcs, Segment{last, g})
 	})
-	return newMergedRing(arcs)
+	return FromSegments(arcs)
 }
 
 // Move is a part of the ring that must move from one group to another.

@@ -144,7 +144,7 @@ func TestRangeMovesLeadToTheTargetRing(t *testing.T) {
 }
 
 func TestWithRangesOverSeveralSegments(t *testing.T) {
-	ring := newMergedRing([]Segment{{9, 1}, {19, 2}, {29, 1}, {math.MaxUint64, 3}})
+	ring := FromSegments([]Segment{{9, 1}, {19, 2}, {29, 1}, {math.MaxUint64, 3}})
 	got := ring.WithRanges([]*leasepb.HashRange{{First: 0, Last: 0}, {First: 5, Last: 24}, {First: math.MaxUint64, Last: math.MaxUint64}}, 4)
 	want := []Segment{{0, 4}, {4, 1}, {24, 4}, {29, 1}, {math.MaxUint64 - 1, 3}, {math.MaxUint64, 4}}
 	if !slices.Equal(got.segments, want) {

@@ -136,7 +136,7 @@ func (j *command) prepareSend(now time.Duration) {
 }
 
 // judge implements job.
-func (j *command) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *command) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if len(j.unverifiedGrants) > 0 {
 		return j.verifyGrants(now, s, t, answer, err)
 	}
@@ -243,7 +243,7 @@ func (j *command) isVerified(s *search) bool {
 }
 
 // verifyGrants takes a group's answer about the locks that the lease has there.
-func (j *command) verifyGrants(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *command) verifyGrants(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	v, ok := answer.(*leasepb.LeaseView)
 	if err != nil || !ok {
 		s.failed(now, t, err)
@@ -310,7 +310,7 @@ func (j *command) newCancellation(why error) *cancellation {
 }
 
 // judge implements job.
-func (j *cancellation) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *cancellation) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	r, _ := answer.(*leasepb.Result)
 	switch {
 	case r.GetCode() == leasepb.Code_RESERVED || len(r.GetGrants()) > 0:
@@ -323,9 +323,9 @@ func (j *cancellation) judge(now time.Duration, s *search, t Target, answer any,
 
 // QueryRequest is the job of a query, or of a command for the system group, which may be applied twice.
 type QueryRequest struct {
-	Query   any
+	Query   proto.Message
 	Command []byte // instead of Query
-	answer  any
+	answer  proto.Message
 	Err     error
 	// isUnknown is set if an earlier attempt may have changed the lease or the system group.
 	isUnknown bool
@@ -341,7 +341,7 @@ func (j *QueryRequest) changes() bool {
 	return changesTTL || j.Command != nil
 }
 
-func (j *QueryRequest) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *QueryRequest) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	switch {
 	case err == nil:
 		j.answer = answer

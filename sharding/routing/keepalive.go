@@ -4,15 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/sharding/ring"
 	"lockd/sharding/shardpb"
 )
-
-// KeepaliveQuery is the query that renews leases. It has their ids, one after the other. The answer is
-// a *shardpb.Renewals in the same order.
-type KeepaliveQuery []byte
 
 // NewKeepaliveResults returns one empty result for each lease.
 func NewKeepaliveResults(ids []lease.ID) []lease.KeepaliveResult {
@@ -51,16 +49,16 @@ func (b *KeepaliveBatch) Hash() uint64 { return b.results[0].Lease.HomeHash() }
 
 // question implements job.
 func (b *KeepaliveBatch) question(time.Duration, Target) Question {
-	ids := make(KeepaliveQuery, 0, len(b.results)*len(lease.ID{}))
+	ids := make([]byte, 0, len(b.results)*len(lease.ID{}))
 	for _, r := range b.results {
 		ids = append(ids, r.Lease[:]...)
 	}
-	return Question{Query: ids}
+	return Question{Query: &shardpb.KeepaliveQuery{Leases: ids}}
 }
 
 // judge implements job. It asks until every lease of the batch has a result; renewing a
 // lease twice does no harm.
-func (b *KeepaliveBatch) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (b *KeepaliveBatch) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if err == nil {
 		if err = b.takeAnswer(answer); err == nil {
 			return true
@@ -91,7 +89,7 @@ func (b *KeepaliveBatch) FailRemaining(err error) {
 
 // takeAnswer stores the results of a query, and keeps the leases without a result for
 // the next query. It returns an error if there are any.
-func (b *KeepaliveBatch) takeAnswer(answer any) (left error) {
+func (b *KeepaliveBatch) takeAnswer(answer proto.Message) (left error) {
 	a, ok := answer.(*shardpb.Renewals)
 	if !ok || len(a.Renewals) != len(b.results) {
 		return ErrUnexpectedAnswer

@@ -16,18 +16,21 @@ import (
 // only an error that comes before the group was reached is delivered by the caller's goroutine.
 type ReplicaCall struct {
 	Replica                 GroupClient
-	Answered                func(answer any, err error)
+	Answered                func(answer proto.Message, err error)
 	pending                 PendingAnswer // nil until the replica has given it
 	isAbandoned, isLinkLost bool
 	undelivered             func(r *leasepb.Result, isAbandoned bool)
 }
 
-// Applied takes what the replica answers.
-func (c *ReplicaCall) Applied(answer any, err error) {
-	switch got := answer.(type) {
+// Applied takes the untyped value that package consensus passes on from a state machine: a message,
+// an error or a PendingAnswer.
+func (c *ReplicaCall) Applied(value any, err error) {
+	switch got := value.(type) {
+	case error:
+		err = got
 	case PendingAnswer:
 		c.pending = got
-		got.Then(c.deliver)
+		got.Then(c.Answered)
 		switch {
 		case c.isAbandoned:
 			got.Abandon()
@@ -45,14 +48,7 @@ func (c *ReplicaCall) Applied(answer any, err error) {
 			err = ErrLeaderChanged
 		}
 	}
-	c.deliver(answer, err)
-}
-
-// deliver passes an answer on. A leader may give an error as its answer.
-func (c *ReplicaCall) deliver(answer any, err error) {
-	if failure, ok := answer.(error); ok {
-		answer, err = nil, failure
-	}
+	answer, _ := value.(proto.Message)
 	c.Answered(answer, err)
 }
 
@@ -83,18 +79,19 @@ type Call struct {
 	group        consensus.GroupID
 	cancelRemote func() // of a question to another node, once it was sent
 
-	OnApplied func(any, error)
+	onApplied func(any, error)
 	onReceive func([]byte, error)
 }
 
 // NewCall returns a call that passes each answer to answered.
-func NewCall(answered func(answer any, err error)) *Call {
+func NewCall(answered func(answer proto.Message, err error)) *Call {
 	c := &Call{}
-	c.Answered, c.OnApplied, c.onReceive = answered, c.Applied, c.receive
+	c.Answered, c.onApplied, c.onReceive = answered, c.Applied, c.receive
 	return c
 }
 
-// Ask sends the question of a leader request to its target. g is this node's replica.
+// Ask sends the question of a leader request to its target. g is this node's replica, or nil if the
+// group is remote.
 func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *LeaderRequest) {
 	c.Replica, c.group = g, e.Group()
 	q := e.Question(now)
@@ -107,17 +104,17 @@ func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *Leader
 		}
 		c.cancelRemote = peers.Call(t.Node, raw, c.onReceive)
 	case q.Query != nil:
-		QueryReplica(g, q.Query, c.OnApplied)
+		QueryReplica(g, q.Query, c.onApplied)
 	case len(q.Command) > lease.MaxCommandBytes:
 		c.Answered(nil, ErrMalformed) // no replica could read it
 	default:
-		g.Propose(consensus.Proposal{Data: q.Command, RequiredTerm: t.Term, Done: c.OnApplied})
+		g.Propose(consensus.Proposal{Data: q.Command, RequiredTerm: t.Term, Done: c.onApplied})
 	}
 }
 
 // receive takes the answer of another node.
 func (c *Call) receive(raw []byte, err error) {
-	var answer any
+	var answer proto.Message
 	if err == nil {
 		answer, err = DecodeAnswer(c.group, raw)
 	}
@@ -129,9 +126,9 @@ func (c *Call) receive(raw []byte, err error) {
 func (c *Call) GiveUp() {
 	if c.cancelRemote != nil {
 		c.cancelRemote()
-		return
+	} else if c.Replica != nil {
+		c.Cancel(false, nil)
 	}
-	c.Cancel(false, nil)
 }
 
 // Reset prepares an answered call for its next use.
@@ -146,7 +143,7 @@ type PeerCaller interface {
 // Question is the command or query for a replica.
 type Question struct {
 	Command []byte
-	Query   any
+	Query   proto.Message
 }
 
 // Encode returns the message with the question for the replica of another node.
@@ -155,9 +152,9 @@ func (a *Question) Encode(group consensus.GroupID, term uint64) ([]byte, error) 
 	switch q := a.Query.(type) {
 	case nil:
 		req.Ask = &shardpb.Request_Command{Command: a.Command}
-	case KeepaliveQuery:
-		req.Ask = &shardpb.Request_Renew{Renew: q}
-	case proto.Message:
+	case *shardpb.KeepaliveQuery:
+		req.Ask = &shardpb.Request_Renew{Renew: q.Leases}
+	default:
 		queryChoice.setMessage(req, q)
 	}
 	return proto.Marshal(req)

@@ -3,6 +3,8 @@ package routing
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 )
 
@@ -33,7 +35,7 @@ type job interface {
 	question(now time.Duration, t Target) Question
 	// judge takes an answer and tells whether the job is done. If not, it has passed the
 	// reason to the search.
-	judge(now time.Duration, s *search, t Target, answer any, err error) (done bool)
+	judge(now time.Duration, s *search, t Target, answer proto.Message, err error) (done bool)
 	// leave is called when there will be no answer, with the reason. open tells that a replica
 	// was asked and may still carry out the question. leave returns a job that cleans up
 	// before the request ends, and its time limit, or nil.
@@ -45,7 +47,7 @@ type job interface {
 type RequestEvent struct {
 	// Answered: the question asked last has its answer.
 	Answered bool
-	Answer   any
+	Answer   proto.Message
 	Err      error
 	// Gone, if not nil, is the reason why the answer is no longer needed.
 	Gone error

@@ -1,7 +1,10 @@
 package routing
 
 import (
+	"cmp"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
 	"lockd/lease"
@@ -18,9 +21,9 @@ type Dispatch func(e *LeaderRequest, done func(error)) (cancel func())
 // an acquire that may have been applied: only a transaction keeps a late copy from being granted.
 type Message struct {
 	Command *leasepb.Command
-	Query   any
-	Answer  any
-	Err     error
+	Query   proto.Message
+	answer  proto.Message
+	err     error
 	// MaybeDone: the command may have been applied, though its answer did not arrive.
 	MaybeDone bool
 }
@@ -37,35 +40,36 @@ func (m *Message) question(time.Duration, Target) Question {
 }
 
 // judge implements job.
-func (m *Message) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (m *Message) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if r, ok := answer.(*leasepb.Result); err == nil && ok && r.Code == leasepb.Code_WRONG_GROUP {
 		err = lease.ErrWrongGroup
 	}
 	if err == nil {
-		m.Answer = answer
+		m.answer, m.err = answer, nil
 		return true
 	}
 	if isSettled(err) {
 		s.answered()
 		return false
 	}
-	m.Err, m.MaybeDone = err, m.MaybeDone || maybeDone(err)
+	m.err, m.MaybeDone = err, m.MaybeDone || maybeDone(err)
 	s.failed(now, t, err)
 	return m.MaybeDone && m.Command.GetAcquire() != nil
 }
 
-// Failure returns the error of the request, or that of a result that refuses it.
-func (m *Message) Failure() error {
-	if m.Answer == nil {
-		return m.Err
+// MessageAnswer returns the answer to a Message that has ended, or nil and an error. dispatchErr is
+// the error with which Dispatch has ended the request.
+func MessageAnswer[T proto.Message](m *Message, dispatchErr error) (T, error) {
+	answer, ok := m.answer.(T)
+	if !ok {
+		return answer, cmp.Or(dispatchErr, m.err, ErrUnexpectedAnswer)
 	}
-	r, _ := m.Answer.(*leasepb.Result)
-	return lease.ResultError(r)
+	return answer, nil
 }
 
 // leave implements job.
 func (m *Message) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
-	m.Err, m.MaybeDone = why.err, m.MaybeDone || open
+	m.err, m.MaybeDone = why.err, m.MaybeDone || open
 	return nil, 0
 }
 

@@ -57,34 +57,30 @@ func (c *messageChoice) message(in proto.Message) proto.Message {
 
 // EncodeAnswer encodes the answer or error of a replica. An unknown error becomes
 // consensus.ErrOutcomeUnknown.
-func EncodeAnswer(group consensus.GroupID, answer any, err error) []byte {
+func EncodeAnswer(answer proto.Message, err error) []byte {
 	a := &shardpb.Answer{}
 	switch answer := answer.(type) {
 	case nil:
-	case error:
-		err = answer
 	case *leasepb.Result:
 		if n := len(answer.GetReleased()); n > lease.MaxReleased {
 			answer.Released, answer.ReleasedCount = answer.Released[:lease.MaxReleased], int64(n)
 		}
 		a.Is = &shardpb.Answer_Result{Result: answer}
-	case proto.Message:
-		answerChoice.setMessage(a, answer)
 	default:
-		panic(fmt.Sprintf("group %d gave an answer of type %T", group, answer))
+		answerChoice.setMessage(a, answer)
 	}
 	if err != nil {
 		a.Is = &shardpb.Answer_Refusal{Refusal: encodeRefusal(err)}
 	}
 	raw := shardpb.MustMarshal(a)
 	if len(raw) > transport.MaxAnswerBytes { // the connection would drop it, and the sender would repeat the request
-		return EncodeAnswer(group, nil, errAnswerTooLarge)
+		return EncodeAnswer(nil, errAnswerTooLarge)
 	}
 	return raw
 }
 
 // DecodeAnswer decodes the answer of another node's replica.
-func DecodeAnswer(group consensus.GroupID, raw []byte) (any, error) {
+func DecodeAnswer(group consensus.GroupID, raw []byte) (proto.Message, error) {
 	var a shardpb.Answer
 	if err := proto.Unmarshal(raw, &a); err != nil {
 		return nil, fmt.Errorf("decode the answer of group %d: %w: %w", group, consensus.ErrOutcomeUnknown, err)
@@ -100,7 +96,7 @@ func DecodeAnswer(group consensus.GroupID, raw []byte) (any, error) {
 }
 
 // DecodeRequest decodes a request of another node. query is nil for a command.
-func DecodeRequest(raw []byte) (req *shardpb.Request, query any, err error) {
+func DecodeRequest(raw []byte) (req *shardpb.Request, query proto.Message, err error) {
 	req = &shardpb.Request{}
 	if err := proto.Unmarshal(raw, req); err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrMalformed, err)
@@ -112,7 +108,7 @@ func DecodeRequest(raw []byte) (req *shardpb.Request, query any, err error) {
 		if len(ask.Renew)%len(lease.ID{}) != 0 {
 			return nil, nil, fmt.Errorf("%w: %d bytes are not a list of lease ids", ErrMalformed, len(ask.Renew))
 		}
-		return req, KeepaliveQuery(ask.Renew), nil
+		return req, &shardpb.KeepaliveQuery{Leases: ask.Renew}, nil
 	}
 	query = queryChoice.message(req)
 	switch q := query.(type) {

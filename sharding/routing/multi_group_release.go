@@ -118,7 +118,7 @@ func (j *multiGroupRelease) currentResult() (*leasepb.Result, error) {
 }
 
 // judge implements job.
-func (j *multiGroupRelease) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *multiGroupRelease) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if !j.currentRequest.judge(now, s, t, answer, err) {
 		return false
 	}

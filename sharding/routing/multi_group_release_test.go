@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
@@ -225,7 +227,7 @@ func TestR10ReleaseOfAQueueEntry(t *testing.T) {
 // lease's present request. The home group is asked whether the lease exists nevertheless.
 func TestReleaseUnderATokenCancelsNothing(t *testing.T) {
 	for _, c := range []struct {
-		lease any
+		lease proto.Message
 		err   error
 		want  error
 	}{{&leasepb.LeaseView{}, nil, lease.ErrNotHolder}, {nil, lease.ErrLeaseNotFound, lease.ErrLeaseNotFound}} {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -18,16 +20,15 @@ import (
 // whole scan, and some of them twice.
 type NamespaceScan struct {
 	QueryRequest
-	requests  *Requests
 	Group     consensus.GroupID // the first group to ask
 	uncovered []lease.HashRange // without an answer so far
-	answers   []any
+	answers   []rangedAnswer
 }
 
 // rangedAnswer is an answer that names the ranges of hashes to which it applies.
 type rangedAnswer interface{ GetRanges() []*leasepb.HashRange }
 
-func (j *NamespaceScan) judge(now time.Duration, s *search, t Target, answer any, err error) bool {
+func (j *NamespaceScan) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if err == nil {
 		answer, ok := answer.(rangedAnswer)
 		if !ok {
@@ -60,10 +61,10 @@ func (j *NamespaceScan) addAnswer(answer rangedAnswer) {
 
 // NewNamespaceScans returns one request for each group of the ring, with its scan. They can
 // run in parallel.
-func (c *Requests) NewNamespaceScans(query any) (requests []*LeaderRequest, scans []*NamespaceScan) {
+func (c *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderRequest, scans []*NamespaceScan) {
 	ring := c.Topology().Ring
 	for _, group := range ring.Groups() {
-		j := &NamespaceScan{QueryRequest: QueryRequest{Query: query}, requests: c, Group: group}
+		j := &NamespaceScan{QueryRequest: QueryRequest{Query: query}, Group: group}
 		for _, r := range ring.GroupRanges(group) {
 			j.uncovered = append(j.uncovered, lease.HashRange{First: r.First, Last: r.Last})
 		}
@@ -73,7 +74,7 @@ func (c *Requests) NewNamespaceScans(query any) (requests []*LeaderRequest, scan
 }
 
 // ScanAnswers returns the answers of all groups, or the first error.
-func ScanAnswers[T any](scans []*NamespaceScan) (answers []T, err error) {
+func ScanAnswers[T proto.Message](scans []*NamespaceScan) (answers []T, err error) {
 	for _, j := range scans {
 		if j.Err != nil {
 			return nil, j.Err

@@ -1,10 +1,12 @@
 package routing
 
+import "google.golang.org/protobuf/proto"
+
 // PendingAnswer is an answer that a group's leader does not know yet: it needs a later entry, or
 // another group. It belongs to the group's goroutine.
 type PendingAnswer interface {
 	// Then calls f with the answer, immediately if it is known.
-	Then(f func(answer any, err error))
+	Then(f func(answer proto.Message, err error))
 	// Abandon tells that the answer is not needed any more.
 	Abandon()
 	// LoseLink tells that the answer would not arrive, because the link to the node that
@@ -12,22 +14,10 @@ type PendingAnswer interface {
 	LoseLink()
 }
 
-// WhenSettled returns a callback for an answer that may be a PendingAnswer. It calls f when the
-// answer is known.
-func WhenSettled(f func(answer any, err error)) func(answer any, err error) {
-	return func(answer any, err error) {
-		if pending, ok := answer.(PendingAnswer); ok {
-			pending.Then(f)
-			return
-		}
-		f(answer, err)
-	}
-}
-
 // Promise is a PendingAnswer that is settled once.
 type Promise struct {
-	OnSettled func(any, error)
-	Answer    any
+	OnSettled func(proto.Message, error)
+	Answer    proto.Message
 	Err       error
 	IsSettled bool
 	// OnAbandon, if set, is called when the answer is not needed any more.
@@ -47,7 +37,7 @@ func (d *Promise) Abandon() {
 func (d *Promise) LoseLink() { d.Abandon() }
 
 // Then implements PendingAnswer.
-func (d *Promise) Then(f func(any, error)) {
+func (d *Promise) Then(f func(proto.Message, error)) {
 	if d.IsSettled {
 		f(d.Answer, d.Err)
 		return
@@ -56,7 +46,7 @@ func (d *Promise) Then(f func(any, error)) {
 }
 
 // Settle gives the answer. Only the first call has an effect.
-func (d *Promise) Settle(answer any, err error) {
+func (d *Promise) Settle(answer proto.Message, err error) {
 	if d.IsSettled {
 		return
 	}

@@ -3,12 +3,11 @@ package routing
 import (
 	"slices"
 	"sync"
-	"time"
 
 	"lockd/consensus"
 )
 
-// RemoteGroup implements GroupClient for a group without a replica on this node. It only knows
+// RemoteGroup implements GroupView for a group without a replica on this node. It only knows
 // the group's last known leader, or guesses one from the replicas. A wrong guess costs one
 // more request, because the refusal names the leader.
 type RemoteGroup struct {
@@ -46,7 +45,7 @@ func (l *remoteLeaders) forgetLeader(t Target) {
 // the receiver of a command refuses the command and names the leader.
 const GuessTerm = 1
 
-// Status implements GroupClient.
+// Status implements GroupView.
 func (r RemoteGroup) Status() consensus.ReplicaStatus {
 	l := &r.requests.remoteLeaders
 	l.mu.Lock()
@@ -61,29 +60,6 @@ func (r RemoteGroup) Status() consensus.ReplicaStatus {
 	return consensus.ReplicaStatus{Leader: consensus.NodeID(on[l.wrongGuesses[r.id]%len(on)]), Term: GuessTerm}
 }
 
-// OnStatusChange implements GroupClient. It does not know of changes, so the caller looks again
+// OnStatusChange implements GroupView. It does not know of changes, so the caller looks again
 // after a pause.
 func (r RemoteGroup) OnStatusChange(func()) (cancel func()) { return func() {} }
-
-// AppliedIndex implements GroupClient.
-func (r RemoteGroup) AppliedIndex() uint64 { return 0 }
-
-// PostTask implements GroupClient. It drops the task, because the group has no goroutine on this node.
-func (r RemoteGroup) PostTask(func(time.Duration)) {}
-
-// TransferLeader implements GroupClient.
-func (r RemoteGroup) TransferLeader(consensus.NodeID) error { return consensus.ErrNoGroup }
-
-// Propose implements GroupClient. Like the methods below it is only for replicas on this node, and fails.
-func (r RemoteGroup) Propose(p consensus.Proposal) { p.Done(nil, consensus.ErrNoGroup) }
-
-// Query implements GroupClient.
-func (r RemoteGroup) Query(_ any, done func(any, error)) { done(nil, consensus.ErrNoGroup) }
-
-// Progress implements GroupClient.
-func (r RemoteGroup) Progress() []consensus.PeerProgress { return nil }
-
-// ChangeMember implements GroupClient.
-func (r RemoteGroup) ChangeMember(c consensus.MemberChangeRequest) {
-	c.Done(consensus.ErrNoGroup)
-}

@@ -4,27 +4,34 @@ import (
 	"errors"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
 	"lockd/sharding/shardpb"
 )
 
+// GroupView is this node's knowledge of a group: a GroupClient or a RemoteGroup.
+type GroupView interface {
+	Status() consensus.ReplicaStatus
+	// OnStatusChange calls f once when Status changes next, unless cancel is called before.
+	OnStatusChange(f func()) (cancel func())
+}
+
 // GroupClient is this node's replica of a group. *consensus.Group implements it.
 type GroupClient interface {
+	GroupView
 	Propose(consensus.Proposal)
 	Query(query any, done func(any, error))
 	PostTask(func(now time.Duration))
 	TransferLeader(to consensus.NodeID) error
 	ChangeMember(c consensus.MemberChangeRequest)
 	Progress() []consensus.PeerProgress
-	Status() consensus.ReplicaStatus
-	// OnStatusChange calls f once when Status changes next, unless cancel is called before.
-	OnStatusChange(f func()) (cancel func())
 	AppliedIndex() uint64
 }
 
 // QueryReplica sends a query to this node's replica of a group. Some queries are about the
 // replica, and its state machine cannot answer them.
-func QueryReplica(g GroupClient, query any, done func(any, error)) {
+func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 	switch q := query.(type) {
 	case *shardpb.TransferLeaderQuery:
 		st := g.Status()
@@ -104,7 +111,8 @@ func TransferLeadership(g GroupClient, to consensus.NodeID) error {
 	if !consensus.CanTakeOver(g.Progress(), to) {
 		return consensus.ErrCannotTakeOver
 	}
-	g.Query(CheckpointQuery{}, WhenSettled(func(any, error) { _ = g.TransferLeader(to) })) // it may have become unable meanwhile
+	c := &ReplicaCall{Answered: func(proto.Message, error) { _ = g.TransferLeader(to) }} // the node may have become unable meanwhile
+	g.Query(CheckpointQuery{}, c.Applied)
 	return nil
 }
 

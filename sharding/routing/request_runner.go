@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 )
 
@@ -24,7 +26,7 @@ type RequestRunner struct {
 	isBusy  bool           // a goroutine handles events
 
 	// Only the goroutine that has set isBusy uses the fields below.
-	group      GroupClient
+	group      GroupView
 	unwatch    func()  // ends the call when the group's status changes; may be nil
 	unanswered []*Call // the answer to the last one counts
 	spare      *Call   // was answered, and can be used again
@@ -147,12 +149,13 @@ func (r *RequestRunner) handle(ev RequestEvent) (hasEnded bool, err error) {
 func (r *RequestRunner) ask(now time.Duration) {
 	c := r.spare
 	if r.spare = nil; c == nil {
-		c = NewCall(func(answer any, err error) {
+		c = NewCall(func(answer proto.Message, err error) {
 			r.Tell(RequestEvent{Answered: true, Answer: answer, Err: err, call: c})
 		})
 	}
 	r.unanswered = append(r.unanswered, c)
-	c.Ask(now, r.group, r.requests.Peers, r.request)
+	replica, _ := r.group.(GroupClient) // a RemoteGroup never names a local target
+	c.Ask(now, replica, r.requests.Peers, r.request)
 }
 
 // takeAnswer notes that a call has its answer, and tells whether the answer counts.

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
@@ -190,10 +192,10 @@ func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Du
 	})
 }
 
-// FindGroup returns the client of a group: this node's replica, or a RemoteGroup if there is
+// FindGroup returns the view of a group: this node's replica, or a RemoteGroup if there is
 // none or one that is no member and so does not know the leader. It returns nil if this node
 // does not know the group.
-func (c *Requests) FindGroup(id consensus.GroupID) GroupClient {
+func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
 	here := c.LocalReplica(id)
 	if here != nil && (id == SystemGroup || IsMember(c.Self, here.Status())) {
 		return here
@@ -248,7 +250,7 @@ func (c *Requests) NewSystemRequest(cmd *shardpb.SystemCommand) (e *LeaderReques
 }
 
 // TypedAnswer returns the answer to a query that has ended, or its error.
-func TypedAnswer[T any](id consensus.GroupID, j *QueryRequest) (T, error) {
+func TypedAnswer[T proto.Message](id consensus.GroupID, j *QueryRequest) (T, error) {
 	t, ok := j.answer.(T)
 	if j.Err == nil && !ok {
 		return t, fmt.Errorf("group %d gave an answer of type %T: %w", id, j.answer, ErrUnexpectedAnswer)

@@ -6628,6 +6628,52 @@ func (x *BackupChunk) GetChunk() []byte {
 	return nil
 }
 
+// KeepaliveQuery renews leases. The answer is a Renewals in the same order. Between nodes, the ids
+// travel as Request.renew.
+type KeepaliveQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leases        []byte                 `protobuf:"bytes,1,opt,name=leases,proto3" json:"leases,omitempty"` // ids, one after the other
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepaliveQuery) Reset() {
+	*x = KeepaliveQuery{}
+	mi := &file_shard_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepaliveQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepaliveQuery) ProtoMessage() {}
+
+func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
+func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *KeepaliveQuery) GetLeases() []byte {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
 var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
@@ -7123,7 +7169,9 @@ const file_shard_proto_rawDesc = "" +
 	"chunkIndex\"O\n" +
 	"\vBackupChunk\x12*\n" +
 	"\x11no_commit_pending\x18\x01 \x01(\bR\x0fnoCommitPending\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk*G\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"(\n" +
+	"\x0eKeepaliveQuery\x12\x16\n" +
+	"\x06leases\x18\x01 \x01(\fR\x06leases*G\n" +
 	"\aOutcome\x12\x10\n" +
 	"\fOUTCOME_NONE\x10\x00\x12\x13\n" +
 	"\x0fOUTCOME_PENDING\x10\x01\x12\x15\n" +
@@ -7198,7 +7246,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7283,16 +7331,17 @@ var file_shard_proto_goTypes = []any{
 	(*ExportedChunk)(nil),        // 80: lockd.sharding.v1.ExportedChunk
 	(*BackupQuery)(nil),          // 81: lockd.sharding.v1.BackupQuery
 	(*BackupChunk)(nil),          // 82: lockd.sharding.v1.BackupChunk
-	(*leasepb.Command)(nil),      // 83: lockd.lease.v1.Command
-	(*leasepb.Result)(nil),       // 84: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 85: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 86: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 87: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 88: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 89: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 90: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 91: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 92: lockd.lease.v1.LostLock
+	(*KeepaliveQuery)(nil),       // 83: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 84: lockd.lease.v1.Command
+	(*leasepb.Result)(nil),       // 85: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 86: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 87: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 88: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 89: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 90: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 91: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 92: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 93: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
 	11,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -7317,12 +7366,12 @@ var file_shard_proto_depIdxs = []int32{
 	20,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
 	21,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	83,  // 22: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	84,  // 22: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
 	29,  // 23: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	84,  // 24: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	85,  // 24: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
 	30,  // 25: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	85,  // 26: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	86,  // 27: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	86,  // 26: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	87,  // 27: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
 	32,  // 28: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
 	67,  // 29: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
 	25,  // 30: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
@@ -7335,21 +7384,21 @@ var file_shard_proto_depIdxs = []int32{
 	24,  // 37: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
 	10,  // 38: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
 	33,  // 39: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	87,  // 40: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	88,  // 40: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
 	0,   // 41: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	88,  // 42: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	89,  // 43: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	89,  // 42: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	90,  // 43: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
 	27,  // 44: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
 	28,  // 45: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	90,  // 46: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	91,  // 47: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	91,  // 46: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	92,  // 47: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
 	1,   // 48: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
 	31,  // 49: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
 	2,   // 50: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	92,  // 51: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	85,  // 52: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	86,  // 53: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	90,  // 54: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	93,  // 51: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	86,  // 52: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	87,  // 53: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	91,  // 54: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
 	34,  // 55: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
 	35,  // 56: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
 	37,  // 57: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
@@ -7375,14 +7424,14 @@ var file_shard_proto_depIdxs = []int32{
 	44,  // 77: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
 	41,  // 78: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
 	48,  // 79: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	90,  // 80: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	91,  // 80: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
 	45,  // 81: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
 	46,  // 82: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
 	45,  // 83: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
 	46,  // 84: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
 	48,  // 85: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
 	49,  // 86: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	90,  // 87: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	91,  // 87: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
 	51,  // 88: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
 	51,  // 89: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
 	3,   // 90: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
@@ -7390,7 +7439,7 @@ var file_shard_proto_depIdxs = []int32{
 	56,  // 92: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
 	4,   // 93: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
 	50,  // 94: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	90,  // 95: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	91,  // 95: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
 	5,   // 96: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
 	62,  // 97: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
 	5,   // 98: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
@@ -7411,8 +7460,8 @@ var file_shard_proto_depIdxs = []int32{
 	50,  // 113: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
 	51,  // 114: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
 	51,  // 115: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	90,  // 116: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	90,  // 117: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	91,  // 116: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	91,  // 117: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
 	6,   // 118: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
 	119, // [119:119] is the sub-list for method output_type
 	119, // [119:119] is the sub-list for method input_type
@@ -7496,7 +7545,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   76,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -214,7 +214,7 @@ func (c *realm) dispatch(e *routing.LeaderRequest, done func(error)) (cancel fun
 			done(nil)
 			return
 		}
-		if !e.Step(c.now, st, routing.RequestEvent{Answered: true, Answer: answer}).Done {
+		if !e.Step(c.now, st, routing.RequestEvent{Answered: true, Answer: answer.(proto.Message)}).Done {
 			c.t.Fatalf("a leader request did not accept the answer %v", answer)
 		}
 		done(nil)

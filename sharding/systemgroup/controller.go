@@ -6,7 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/consensus"
+	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -161,12 +165,7 @@ func (o *clusterController) countNamespaces(shifts []ring.Move, sum uint64, then
 		then(sum)
 		return
 	}
-	o.askGroupLeader(shifts[0].From, &routing.Message{Query: &shardpb.CountQuery{Ranges: shifts[0].Ranges}}, routing.LeaderTimeout, func(answer any, err error) {
-		n, ok := answer.(*shardpb.Count)
-		if err != nil || !ok {
-			o.retryLater()
-			return
-		}
+	askOrRetry(o, shifts[0].From, &routing.Message{Query: &shardpb.CountQuery{Ranges: shifts[0].Ranges}}, routing.LeaderTimeout, func(n *shardpb.Count) {
 		o.countNamespaces(shifts[1:], sum+n.Namespaces, then)
 	})
 }
@@ -252,14 +251,9 @@ func (o *clusterController) advanceGroupChange(c *shardpb.Change) {
 // openRangeMove opens a move, but only if the receiving group answers: otherwise the
 // ranges would be frozen in vain.
 func (o *clusterController) openRangeMove(c *shardpb.Change, s ring.Move) {
-	o.askGroupLeader(s.To, &routing.Message{Query: &shardpb.ExportedChunkQuery{}}, routing.LeaderTimeout, func(_ any, err error) {
-		if err != nil {
-			o.retryLater()
-			return
-		}
-		o.askGroupLeader(s.From, &routing.Message{Query: &shardpb.CountQuery{Ranges: s.Ranges, MaxRecords: maxRecordsPerMove}}, routing.LeaderTimeout, func(answer any, err error) {
-			n, ok := answer.(*shardpb.Count)
-			if err != nil || !ok || len(n.Ranges) == 0 {
+	askOrRetry(o, s.To, &routing.Message{Query: &shardpb.ExportedChunkQuery{}}, routing.LeaderTimeout, func(*shardpb.ExportedChunk) {
+		askOrRetry(o, s.From, &routing.Message{Query: &shardpb.CountQuery{Ranges: s.Ranges, MaxRecords: maxRecordsPerMove}}, routing.LeaderTimeout, func(n *shardpb.Count) {
+			if len(n.Ranges) == 0 {
 				o.retryLater()
 				return
 			}
@@ -294,8 +288,8 @@ func (o *clusterController) proposeCommand(cmd *shardpb.SystemCommand) {
 }
 
 // askGroupLeader sends a request to the leader of a group. It calls heard on the system
-// group's goroutine, unless this leadership ends before.
-func (o *clusterController) askGroupLeader(group consensus.GroupID, m *routing.Message, within time.Duration, heard func(answer any, err error)) {
+// group's goroutine, unless this leadership ends before. A result that refuses a command is an error.
+func askGroupLeader[T proto.Message](o *clusterController, group consensus.GroupID, m *routing.Message, within time.Duration, heard func(answer T, err error)) {
 	requests := o.system.requests
 	o.stepPending = true
 	e := requests.NewLeaderRequest(group, m)
@@ -305,7 +299,20 @@ func (o *clusterController) askGroupLeader(group consensus.GroupID, m *routing.M
 			return
 		}
 		o.now, o.stepPending, o.cancelRequest = now, false, nil
-		heard(m.Answer, cmp.Or(err, m.Failure()))
+		answer, err := routing.MessageAnswer[T](m, err)
+		result, _ := proto.Message(answer).(*leasepb.Result)
+		heard(answer, cmp.Or(err, lease.ResultError(result)))
+	})
+}
+
+// askOrRetry is askGroupLeader for a step that the controller repeats after any error.
+func askOrRetry[T proto.Message](o *clusterController, group consensus.GroupID, m *routing.Message, within time.Duration, then func(answer T)) {
+	askGroupLeader(o, group, m, within, func(answer T, err error) {
+		if err != nil {
+			o.retryLater()
+			return
+		}
+		then(answer)
 	})
 }
 

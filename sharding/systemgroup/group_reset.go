@@ -122,7 +122,7 @@ func (o *clusterController) endLostLeases() bool {
 	cmd := &leasepb.Command{AtUnixMs: o.system.requests.WallClock().UnixMilli(), Op: &leasepb.Command_EndLostLeases{
 		EndLostLeases: &leasepb.EndLostLeases{Ranges: p.Ranges, LockDelayMs: p.LeftMs},
 	}}
-	o.askGroupLeader(consensus.GroupID(next.Group), &routing.Message{Command: cmd}, controllerStepTimeout, func(_ any, err error) {
+	askGroupLeader(o, consensus.GroupID(next.Group), &routing.Message{Command: cmd}, controllerStepTimeout, func(_ *leasepb.Result, err error) {
 		if err != nil {
 			v.retryAt = o.now + lostLeasesRetryPause
 			return

@@ -69,9 +69,8 @@ func (o *clusterController) transferRanges(m *shardpb.Move, which *leasepb.Move)
 	case v.allStaged:
 		o.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED, ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum})
 	case v.fetchedChunk == nil:
-		o.askGroupLeader(from, &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}, o.remainingStepTime(), func(answer any, err error) {
-			p, ok := answer.(*shardpb.ExportedChunk)
-			if err != nil || !ok || p.ChunkCount == 0 {
+		askOrRetry(o, from, &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}, o.remainingStepTime(), func(p *shardpb.ExportedChunk) {
+			if p.ChunkCount == 0 {
 				o.retryLater()
 				return
 			}
@@ -114,11 +113,7 @@ func (o *clusterController) applyMoveStep(group consensus.GroupID, cmd *leasepb.
 	if cmd.GetFreeze() != nil || cmd.GetImport() != nil {
 		within = o.remainingStepTime()
 	}
-	o.askGroupLeader(group, &routing.Message{Command: cmd}, within, func(_ any, err error) {
-		if err != nil {
-			o.retryLater()
-			return
-		}
+	askOrRetry(o, group, &routing.Message{Command: cmd}, within, func(*leasepb.Result) {
 		o.moveProgress.lastStepAt = o.now
 		done()
 	})

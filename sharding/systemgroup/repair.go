@@ -124,9 +124,8 @@ func (o *clusterController) inspectGroups() {
 			}
 			return
 		}
-		o.askGroupLeader(consensus.GroupID(rest[0].Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(answer any, err error) {
-			m, ok := answer.(*shardpb.Members)
-			if err == nil && ok && !m.Changing { // else the next inspection will tell
+		askGroupLeader(o, consensus.GroupID(rest[0].Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(m *shardpb.Members, err error) {
+			if err == nil && !m.Changing { // else the next inspection will tell
 				led = append(led, ledGroup{rest[0], m})
 			}
 			askFrom(rest[1:])

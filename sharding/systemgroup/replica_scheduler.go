@@ -179,13 +179,12 @@ func (o *clusterController) reconcileGroup(g *shardpb.Group, want []ring.Host) {
 			return
 		}
 	}
-	o.askGroupLeader(consensus.GroupID(g.Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(answer any, err error) {
-		m, ok := answer.(*shardpb.Members)
+	askGroupLeader(o, consensus.GroupID(g.Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(m *shardpb.Members, err error) {
 		switch {
-		case (err != nil || !ok) && len(g.Replicas) == len(want) && !slices.Contains(g.Replicas, o.system.currentChange().GetNode()):
+		case err != nil && len(g.Replicas) == len(want) && !slices.Contains(g.Replicas, o.system.currentChange().GetNode()):
 			o.schedulerProgress.checkedGroups++ // the change does not concern it
 			return
-		case err != nil || !ok:
+		case err != nil:
 			o.skipGroup("group %d does not answer", g.Group)
 			return
 		}
@@ -300,7 +299,7 @@ func (o *clusterController) proposePlacement(group, node uint64, gone bool) {
 // changeMembers asks a group's leader to change its members, unless they are not m any more. The
 // next comparison shows whether the leader has done so.
 func (o *clusterController) changeMembers(g *shardpb.Group, m *shardpb.Members, c consensus.MemberChange) {
-	o.askGroupLeader(consensus.GroupID(g.Group), &routing.Message{Query: routing.EncodeMemberChange(c, m.Applied)}, controllerStepTimeout, func(_ any, err error) {
+	askGroupLeader(o, consensus.GroupID(g.Group), &routing.Message{Query: routing.EncodeMemberChange(c, m.Applied)}, controllerStepTimeout, func(_ *shardpb.SystemApplied, err error) {
 		if err != nil {
 			o.skipGroup("group %d: waits to %s", g.Group, c)
 		}
@@ -308,7 +307,7 @@ func (o *clusterController) changeMembers(g *shardpb.Group, m *shardpb.Members, 
 }
 
 func (o *clusterController) transferLeadership(group consensus.GroupID, to uint64) {
-	o.askGroupLeader(group, &routing.Message{Query: &shardpb.TransferLeaderQuery{Node: to}}, controllerStepTimeout, func(any, error) { o.retryLater() })
+	askGroupLeader(o, group, &routing.Message{Query: &shardpb.TransferLeaderQuery{Node: to}}, controllerStepTimeout, func(*shardpb.SystemApplied, error) { o.retryLater() })
 }
 
 // reportWaiting shows the reason of a delay in the change's details, and schedules a retry.
