@@ -492,7 +492,7 @@ func thawWhileEncoding(t *testing.T, s *State, m *leasepb.Move) {
 }
 
 // TestSnapshotWhileApplying encodes a snapshot on another goroutine while the state
-// changes. Only the race detector can find a fault here.
+// changes, and once more afterwards.
 func TestSnapshotWhileApplying(t *testing.T) {
 	s := loaded(200, 5)
 	want := encode(t, s.Snapshot())
@@ -520,6 +520,9 @@ func TestSnapshotWhileApplying(t *testing.T) {
 	got := <-done
 	if got.err != nil || !bytes.Equal(got.data, want) {
 		t.Errorf("the snapshot is not of the moment at which it was taken: %v", got.err)
+	}
+	if !bytes.Equal(encode(t, snapshot), want) { // the goroutine may have ended before the first change
+		t.Error("the snapshot has changed with the state")
 	}
 	if err := s.Check(); err != nil {
 		t.Error(err)
