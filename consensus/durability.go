@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/raft/v3/raftpb"
@@ -83,12 +84,7 @@ func (d *durabilityTracker) completeWrites(seq uint64) []raftpb.Message {
 }
 
 func (d *durabilityTracker) hasPendingVote() bool {
-	for _, o := range d.pendingWrites {
-		if o.changesVote {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(d.pendingWrites, func(o pendingWrite) bool { return o.changesVote })
 }
 
 // holdMessage keeps m until all writes submitted so far have returned. If there are none,

@@ -77,7 +77,7 @@ type Group struct {
 	lastContact       atomic.Int64 // when a leader, or as a leader a quorum, was last heard from
 	groupMetrics      GroupMetrics
 
-	backgroundWork sync.WaitGroup // goroutines of runInBackground
+	backgroundWork sync.WaitGroup // goroutines and writes that the loop has started
 }
 
 // GroupMetrics has the group's metrics since the process started.
@@ -104,11 +104,7 @@ func (g *Group) ID() GroupID { return g.id }
 // Propose queues p for the log. p.Done is called exactly once.
 func (g *Group) Propose(p Proposal) {
 	if err := g.addToInbox(func(in *ReplicaInbox) bool {
-		if len(in.Proposals)+int(g.queuedProposalCount.Load()) >= maxQueuedRequests {
-			return false
-		}
-		in.Proposals = append(in.Proposals, p)
-		return true
+		return appendWithin(&in.Proposals, maxQueuedRequests-int(g.queuedProposalCount.Load()), p)
 	}); err != nil {
 		p.Done(nil, err)
 	}
@@ -117,11 +113,7 @@ func (g *Group) Propose(p Proposal) {
 // ChangeMember queues a change of the members.
 func (g *Group) ChangeMember(c MemberChangeRequest) {
 	if err := g.addToInbox(func(in *ReplicaInbox) bool {
-		if len(in.MemberChanges) >= maxQueuedChanges {
-			return false
-		}
-		in.MemberChanges = append(in.MemberChanges, c)
-		return true
+		return appendWithin(&in.MemberChanges, maxQueuedChanges, c)
 	}); err != nil {
 		c.Done(err)
 	}
@@ -138,11 +130,7 @@ func (g *Group) QueryStale(q any, done func(any, error)) { g.enqueueQuery(q, tru
 func (g *Group) enqueueQuery(q any, stale bool, done func(any, error)) {
 	received := g.node.Now()
 	if err := g.addToInbox(func(in *ReplicaInbox) bool {
-		if len(in.Queries) >= maxQueuedRequests {
-			return false
-		}
-		in.Queries = append(in.Queries, Query{MachineQuery: q, ReceivedAt: received, AllowStale: stale, Done: done})
-		return true
+		return appendWithin(&in.Queries, maxQueuedRequests, Query{MachineQuery: q, ReceivedAt: received, AllowStale: stale, Done: done})
 	}); err != nil {
 		done(nil, err)
 	}
@@ -155,7 +143,7 @@ func (g *Group) TransferLeader(to NodeID) error {
 	if !CanTakeOver(g.Progress(), to) {
 		return ErrCannotTakeOver
 	}
-	g.postTask(func(now time.Duration) { g.replica.TransferLeader(now, to) })
+	g.PostTask(func(now time.Duration) { g.replica.TransferLeader(now, to) })
 	return nil
 }
 
@@ -205,20 +193,14 @@ func (g *Group) OnStatusChange(f func()) (cancel func()) {
 
 // PostTask calls f on the group's goroutine, even if the group's queues are full. f must
 // be short. A stopped group does not call it.
-func (g *Group) PostTask(f func(now time.Duration)) { g.postTask(f) }
-
-func (g *Group) postTask(f func(now time.Duration)) {
+func (g *Group) PostTask(f func(now time.Duration)) {
 	// The error is ignored: a stopped group needs no events.
 	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.PostedTasks = append(in.PostedTasks, f); return true })
 }
 
 func (g *Group) postMessages(m []raftpb.Message) {
 	_ = g.addToInbox(func(in *ReplicaInbox) bool {
-		if len(in.Messages)+len(m) > maxQueuedMessages {
-			return false
-		}
-		in.Messages = append(in.Messages, m...)
-		return true
+		return appendWithin(&in.Messages, maxQueuedMessages, m...)
 	})
 }
 
@@ -243,13 +225,23 @@ func (g *Group) addToInbox(add func(*ReplicaInbox) bool) error {
 		return ErrOverloaded
 	}
 	g.mu.Unlock()
-	g.wakeLoop()
+	wakeLoop(g.wakeSignal)
 	return nil
 }
 
-func (g *Group) wakeLoop() {
+// appendWithin appends items to a queue, or returns false if the queue would exceed its bound.
+func appendWithin[T any](queue *[]T, bound int, items ...T) bool {
+	if len(*queue)+len(items) > bound {
+		return false
+	}
+	*queue = append(*queue, items...)
+	return true
+}
+
+// wakeLoop sends a signal to a loop through a channel with room for one.
+func wakeLoop(signal chan<- struct{}) {
 	select {
-	case g.wakeSignal <- struct{}{}:
+	case signal <- struct{}{}:
 	default: // the loop has a signal already
 	}
 }
@@ -291,7 +283,7 @@ func (g *Group) runLoop() {
 			g.publishProgress(now)
 		}
 		if out.HasMoreWork {
-			g.wakeLoop()
+			wakeLoop(g.wakeSignal)
 		}
 		if out.NextWakeup != 0 {
 			wakeup.Reset(max(0, out.NextWakeup-now))
@@ -323,10 +315,10 @@ func (g *Group) performActions(out *ReplicaActions) {
 	g.node.sendMessages(g, out.Messages)
 	g.node.storeWriter.submitWrites(g, out.Writes)
 	if t := out.TakeSnapshot; t != nil {
-		g.runInBackground(func() { g.takeSnapshot(t) })
+		g.backgroundWork.Go(func() { g.takeSnapshot(t) })
 	}
 	if meta := out.InstallSnapshot; meta != nil {
-		g.runInBackground(func() { g.installSnapshot(*meta) })
+		g.backgroundWork.Go(func() { g.installSnapshot(*meta) })
 	}
 }
 
@@ -338,7 +330,7 @@ func (g *Group) takeSnapshot(t *SnapshotRequest) {
 	}
 	g.groupMetrics.SnapshotBytes.Store(meta.SizeBytes)
 	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).Msg("snapshot taken")
-	g.postTask(func(now time.Duration) { g.replica.SnapshotWritten(now, meta) })
+	g.PostTask(func(now time.Duration) { g.replica.SnapshotWritten(now, meta) })
 }
 
 func (g *Group) installSnapshot(meta storage.SnapshotMeta) {
@@ -348,7 +340,7 @@ func (g *Group) installSnapshot(meta storage.SnapshotMeta) {
 		return
 	}
 	g.node.log.Info().Uint64("group", uint64(g.id)).Uint64("index", meta.Index).Uint64("bytes", meta.SizeBytes).Msg("snapshot installed")
-	g.postTask(func(now time.Duration) { g.replica.SnapshotRestored(now, meta, install) })
+	g.PostTask(func(now time.Duration) { g.replica.SnapshotRestored(now, meta, install) })
 }
 
 func (g *Group) publishStatus() {
@@ -369,7 +361,7 @@ func (g *Group) publishStatus() {
 	clear(g.statusWatchers)
 	g.mu.Unlock()
 	if len(watchers) > 0 { // there may be thousands, and each may send a request
-		g.runInBackground(func() {
+		g.backgroundWork.Go(func() {
 			for _, f := range watchers {
 				(*f)()
 			}
@@ -386,23 +378,19 @@ func (g *Group) publishProgress(now time.Duration) {
 	g.publishedProgress.Store(&p)
 }
 
-func (g *Group) runInBackground(f func()) { g.backgroundWork.Go(f) }
-
 // stop ends the loop, and fails the requests that are left in the inbox.
 func (g *Group) stop() {
 	g.mu.Lock()
 	g.stopRequested = true
 	g.mu.Unlock()
-	g.wakeLoop()
+	wakeLoop(g.wakeSignal)
 	<-g.loopEnded
 	g.mu.Lock()
 	g.isStopped = true
 	left := g.inbox
 	g.inbox = ReplicaInbox{}
 	g.mu.Unlock()
-	for _, p := range left.Proposals {
-		p.Done(nil, ErrStopped)
-	}
+	failProposals(left.Proposals, ErrStopped)
 	for _, c := range left.MemberChanges {
 		c.Done(ErrStopped)
 	}

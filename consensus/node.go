@@ -150,11 +150,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), oldestFormat: cfg.Hello.OldestFormat, stop: make(chan struct{})}
 	n.standstillDetector = NewStandstillDetector(cfg.Now(), cfg.ElectionTimeout)
 	n.groups.Store(&map[GroupID]*Group{})
-	fsync := cfg.Observer.Fsync
-	if fsync == nil {
-		fsync = func(time.Duration) {}
-	}
-	n.storeWriter = newStoreWriter(store, fsync, n.reportFatal, cfg.Now)
+	n.storeWriter = newStoreWriter(store, cfg.Observer.Fsync, n.reportFatal, cfg.Now)
 	peers := map[uint64]string{}
 	for id, p := range cfg.Members {
 		if id != cfg.ID {
@@ -237,7 +233,7 @@ func (n *Node) StartReplica(id GroupID, replica ReplicaID, voters []NodeID, sm S
 	groups[id] = g
 	n.groups.Store(&groups)
 	go g.runLoop()
-	g.wakeLoop()
+	wakeLoop(g.wakeSignal)
 	return g, nil
 }
 
@@ -332,12 +328,10 @@ func (n *Node) persistNewCommits() {
 func (n *Node) tickGroups() {
 	// Nodes that start together must not tick together: they would campaign at the same
 	// moment and split the votes.
-	phase := time.NewTimer(tickPhase(n.cfg.ID, n.cfg.Heartbeat))
-	defer phase.Stop()
 	select {
 	case <-n.stop:
 		return
-	case <-phase.C:
+	case <-time.After(tickPhase(n.cfg.ID, n.cfg.Heartbeat)):
 	}
 	t := time.NewTicker(n.cfg.Heartbeat)
 	defer t.Stop()
@@ -391,7 +385,7 @@ func (n *Node) sendSnapshot(g *Group, m raftpb.Message) {
 		if err != nil {
 			n.log.Warn().Err(err).Uint64("group", uint64(g.id)).Uint64("to", to).Msg("cannot send a snapshot")
 		}
-		g.postTask(func(time.Duration) {
+		g.PostTask(func(time.Duration) {
 			if errors.Is(err, storage.ErrCorrupt) {
 				g.replica.ReplaceSnapshot()
 			}
@@ -450,18 +444,16 @@ type transportHandler Node
 func (h *transportHandler) AcceptPeer(p transport.Hello) error {
 	n := (*Node)(h)
 	err := n.acceptPeer(p)
-	var lost *LostCommitsError
-	if errors.As(err, &lost) {
+	if lost, ok := errors.AsType[*LostCommitsError](err); ok {
 		n.reportFatal(lost)
 	}
 	return err
 }
 
 func (h *transportHandler) PeerName(node uint64) string {
-	n := (*Node)(h)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.peerRegistry.Members()[NodeID(node)].Name
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.peerRegistry.Members()[NodeID(node)].Name
 }
 
 func (h *transportHandler) LastHeardCommit(of uint64) (commit, boot uint64) {
@@ -476,11 +468,10 @@ func (h *transportHandler) PeerSynced(by transport.Hello, commit uint64) {
 }
 
 func (h *transportHandler) PingAnswered(by transport.Hello, ago time.Duration) {
-	n := (*Node)(h)
-	asked := n.cfg.Now() - ago // computed before Lock, which may wait for the disk
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.peerRegistry.PingAnswered(asked, by)
+	asked := h.cfg.Now() - ago // computed before Lock, which may wait for the disk
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.peerRegistry.PingAnswered(asked, by)
 }
 
 // ReceiveMessages passes messages to their groups. Messages for a group without a replica
@@ -563,29 +554,27 @@ func (h *transportHandler) ReceiveSnapshot(from uint64, head transport.SnapshotH
 // PeerConnected is called for a process that has connected to this one, and so does not
 // refuse it.
 func (h *transportHandler) PeerConnected(p transport.Hello) {
-	n := (*Node)(h)
-	n.mu.Lock()
-	if n.peerRegistry.ProcessConnected(p) {
-		n.transport.SetPeerAddr(p.Node, p.PeerListen)
+	h.mu.Lock()
+	if h.peerRegistry.ProcessConnected(p) {
+		h.transport.SetPeerAddr(p.Node, p.PeerListen)
 	}
-	n.mu.Unlock()
+	h.mu.Unlock()
 	h.cfg.PeerConnected(p)
 }
 
 func (h *transportHandler) PeerDisconnected(p transport.Hello) {
-	n := (*Node)(h)
-	n.mu.Lock()
-	n.peerRegistry.ProcessDisconnected(p.Boot)
-	n.mu.Unlock()
+	h.mu.Lock()
+	h.peerRegistry.ProcessDisconnected(p.Boot)
+	h.mu.Unlock()
 	for _, g := range (*Node)(h).Groups() {
-		g.postTask(func(now time.Duration) { g.replica.PeerDisconnected(now, NodeID(p.Node)) })
+		g.PostTask(func(now time.Duration) { g.replica.PeerDisconnected(now, NodeID(p.Node)) })
 	}
 	h.cfg.PeerDisconnected(p)
 }
 
 func (h *transportHandler) PeerUnreachable(to uint64) {
 	for _, g := range (*Node)(h).Groups() {
-		g.postTask(func(time.Duration) { g.replica.ReportUnreachable(NodeID(to)) })
+		g.PostTask(func(time.Duration) { g.replica.ReportUnreachable(NodeID(to)) })
 	}
 }
 

@@ -289,7 +289,7 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 // firstIndex returns the index at which a replica's log begins.
 func firstIndex(g *Group) uint64 {
 	ch := make(chan uint64, 1)
-	g.postTask(func(time.Duration) { ch <- g.replica.log.firstIndex })
+	g.PostTask(func(time.Duration) { ch <- g.replica.log.firstIndex })
 	return <-ch
 }
 

@@ -36,10 +36,7 @@ func (p *PeerCommits) RecordCommit(node uint64, c storage.StoreCommitID) {
 		return
 	}
 	p.commitsByNode[node], p.hasUnpersisted = c, true
-	select {
-	case p.persistSignal <- struct{}{}:
-	default:
-	}
+	wakeLoop(p.persistSignal)
 }
 
 // LastCommitOf returns the last known commit of a node, or the zero value.

@@ -50,23 +50,18 @@ func OpenPeerRegistry(store storage.Store, name string, id NodeID, boot uint64, 
 	if err != nil {
 		return nil, err
 	}
-	if me.ClusterID == "" && cluster != "" {
-		me.ClusterID = cluster
-		if err := storage.SaveRecord(store, identityKey, me); err != nil {
-			return nil, err
-		}
-	}
-	lineage, err := openBootHistory(store, boot)
-	if err != nil {
-		return nil, err
-	}
-	lost := make(lostCommits)
-	if _, err := storage.LoadRecord(store, lostCommitsKey, &lost); err != nil {
-		return nil, err
-	}
 	r := &PeerRegistry{
 		store: store, identity: me, firstSeenStoreIDs: make(map[NodeID]string), refusedBy: make(map[NodeID]bool),
-		bootHistory: lineage, lost: lost, peerProcesses: make(map[NodeID]*peerProcess), connectedProcesses: make(map[NodeID]transport.Hello),
+		lost: make(lostCommits), peerProcesses: make(map[NodeID]*peerProcess), connectedProcesses: make(map[NodeID]transport.Hello),
+	}
+	if err := r.SetClusterID(cmp.Or(me.ClusterID, cluster)); err != nil {
+		return nil, err
+	}
+	if r.bootHistory, err = openBootHistory(store, boot); err != nil {
+		return nil, err
+	}
+	if _, err := storage.LoadRecord(store, lostCommitsKey, &r.lost); err != nil {
+		return nil, err
 	}
 	r.SetMembers(members, removed)
 	return r, nil

@@ -78,9 +78,7 @@ func (p *pendingProposals) endSkipped(index uint64) {
 }
 
 func (p *pendingProposals) endExpired(now time.Duration) {
-	if len(p.abandonedProposals) > 0 {
-		p.endAsUnknown(func(o pendingProposal) bool { return o.deadline <= now })
-	}
+	p.endAsUnknown(func(o pendingProposal) bool { return o.deadline <= now })
 }
 
 func (p *pendingProposals) endAllAsUnknown() {
@@ -96,4 +94,11 @@ func (p *pendingProposals) endAsUnknown(which func(pendingProposal) bool) {
 		o.done(nil, ErrOutcomeUnknown)
 		return true
 	})
+}
+
+// failProposals ends proposals that were not appended.
+func failProposals(proposals []Proposal, err error) {
+	for _, p := range proposals {
+		p.Done(nil, err)
+	}
 }

@@ -221,7 +221,7 @@ func loadOrCreateState(c ReplicaConfig) (storage.GroupState, error) {
 		}
 	}
 	if len(c.InitialVoters) == 0 {
-		return storage.GroupState{Group: uint64(c.Group), FirstIndex: 1}, nil
+		return storage.NewGroupState(uint64(c.Group)), nil
 	}
 	return CreateInitialState(c.Group, c.InitialVoters, c.StateMachine.Snapshot(), c.Store)
 }
@@ -517,10 +517,7 @@ func (r *Replica) appendProposals() {
 	queue := r.pendingProposals.queued
 	r.pendingProposals.queued = nil
 	if r.leadership.leadingTerm == 0 {
-		err := r.notLeaderError()
-		for _, p := range queue {
-			p.Done(nil, err)
-		}
+		failProposals(queue, r.notLeaderError())
 		return
 	}
 	kept := queue[:0]
@@ -545,11 +542,8 @@ func (r *Replica) appendProposals() {
 			p.Done(nil, refused)
 		}
 	}
-	if len(own) < len(kept) && r.proposeToRaft(own) {
-		return
-	}
-	for _, p := range own {
-		p.Done(nil, refused)
+	if len(own) == len(kept) || !r.proposeToRaft(own) {
+		failProposals(own, refused)
 	}
 }
 
@@ -683,12 +677,7 @@ func (r *Replica) sendMessage(m raftpb.Message) {
 }
 
 func hasConfChange(ents []raftpb.Entry) bool {
-	for i := range ents {
-		if ents[i].Type != raftpb.EntryNormal {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(ents, func(e raftpb.Entry) bool { return e.Type != raftpb.EntryNormal })
 }
 
 // applyCommitted applies entries that are committed and durable here. Committed entries
@@ -780,8 +769,7 @@ func (r *Replica) stepAsideOnHungDisk(now time.Duration) {
 	if age <= max(r.config.ElectionTimeout, hungDiskRatio*oldest.overtakenAfter) {
 		return
 	}
-	r.rawNode.TransferLeader(best)
-	r.leadership.givenUpTerm = r.leadership.leadingTerm
+	r.giveUpLeadership(r.leadership.leadingTerm)
 }
 
 // mostAdvancedVoter returns the voter with the longest log that answers, and the index up to
@@ -840,9 +828,7 @@ func (r *Replica) Stop(now time.Duration) {
 	if r.leadership.leadingTerm != 0 {
 		r.stepDown(now)
 	}
-	for _, p := range r.pendingProposals.queued {
-		p.Done(nil, ErrStopped)
-	}
+	failProposals(r.pendingProposals.queued, ErrStopped)
 	r.pendingProposals.queued = nil
 	r.refuseChanges(ErrStopped)
 	r.failReads()

@@ -92,13 +92,13 @@ func (l *replicaLog) Entries(lo, hi, maxSize uint64) ([]raftpb.Entry, error) {
 	}
 	from := l.firstCachedIndex()
 	if lo >= from {
-		return limitSize(l.cachedEntries[lo-from:hi-from:hi-from], maxSize), nil
+		return storage.LimitSize(l.cachedEntries[lo-from:hi-from:hi-from], maxSize), nil
 	}
 	ents, err := l.storedEntries(lo, min(hi, from), maxSize)
 	if err != nil || hi <= from || uint64(len(ents)) < from-lo {
 		return ents, err
 	}
-	return limitSize(slices.Concat(ents, l.cachedEntries[:hi-from]), maxSize), nil
+	return storage.LimitSize(slices.Concat(ents, l.cachedEntries[:hi-from]), maxSize), nil
 }
 
 func (l *replicaLog) storedEntries(lo, hi, maxSize uint64) ([]raftpb.Entry, error) {
@@ -112,17 +112,6 @@ func (l *replicaLog) storedEntries(lo, hi, maxSize uint64) ([]raftpb.Entry, erro
 		return nil, fmt.Errorf("group %d: entries %d to %d: %w", l.group, lo, hi, err)
 	}
 	return ents, nil
-}
-
-func limitSize(ents []raftpb.Entry, maxSize uint64) []raftpb.Entry {
-	var size uint64
-	for i := range ents {
-		size += uint64(ents[i].Size())
-		if size > maxSize && i > 0 {
-			return ents[:i]
-		}
-	}
-	return ents
 }
 
 // Snapshot implements raft.Storage. There is always a snapshot: a group begins with one
@@ -156,9 +145,7 @@ func (l *replicaLog) appendEntries(ents []raftpb.Entry) {
 	case at < from:
 		l.cachedEntries, l.cachedBytes = nil, 0
 	default:
-		for i := at - from; i < uint64(len(l.cachedEntries)); i++ {
-			l.cachedBytes -= uint64(l.cachedEntries[i].Size())
-		}
+		l.cachedBytes -= storage.SizeOf(l.cachedEntries[at-from:])
 		// Clip makes append copy the slice, because raft and messages may still refer to
 		// the entries that are cut off.
 		l.cachedEntries = slices.Clip(l.cachedEntries[:at-from])
@@ -167,9 +154,7 @@ func (l *replicaLog) appendEntries(ents []raftpb.Entry) {
 		l.cachedEntries = slices.Grow(l.cachedEntries, len(l.cachedEntries)+len(ents)) // append would add only a quarter
 	}
 	l.cachedEntries = append(l.cachedEntries, ents...)
-	for i := range ents {
-		l.cachedBytes += uint64(ents[i].Size())
-	}
+	l.cachedBytes += storage.SizeOf(ents)
 	l.lastIndex = ents[len(ents)-1].Index
 }
 
@@ -194,9 +179,7 @@ func (l *replicaLog) compactTo(index, term uint64) {
 	}
 	if from := l.firstCachedIndex(); index >= from {
 		n := index - from + 1
-		for i := range n {
-			l.cachedBytes -= uint64(l.cachedEntries[i].Size())
-		}
+		l.cachedBytes -= storage.SizeOf(l.cachedEntries[:n])
 		l.cachedEntries = append([]raftpb.Entry(nil), l.cachedEntries[n:]...)
 	}
 	l.firstIndex, l.previousTerm = index+1, term

@@ -179,7 +179,7 @@ func TestLimitSize(t *testing.T) {
 	ents := make([]raftpb.Entry, 4)
 	size := uint64(ents[0].Size())
 	for limit, want := range map[uint64]int{0: 1, size: 1, 2*size - 1: 1, 2 * size: 2, 3*size + 1: 3, 4 * size: 4, 100 * size: 4} {
-		if got := len(limitSize(ents, limit)); got != want {
+		if got := len(storage.LimitSize(ents, limit)); got != want {
 			t.Errorf("%d entries in %d bytes, want %d", got, limit, want)
 		}
 	}

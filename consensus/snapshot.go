@@ -72,17 +72,16 @@ func (r *Replica) SnapshotWritten(now time.Duration, meta storage.SnapshotMeta) 
 	kept := max(r.config.KeptEntries, (meta.Index-min(meta.Index, r.log.firstIndex))/4)
 	compact := meta.Index - min(meta.Index, kept)
 	part := storage.GroupWrite{HardState: r.hardState, Snapshot: &meta}
-	var term uint64
 	if compact >= r.log.firstIndex {
 		t, err := r.log.Term(compact)
 		if err != nil {
 			panic(fmt.Sprintf("group %d: term of entry %d after the snapshot at %d: %v", r.group, compact, meta.Index, err))
 		}
-		part.CompactTo, part.CompactToTerm, term = compact, t, t
+		part.CompactTo, part.CompactToTerm = compact, t
 	}
 	r.submitWrite(now, part, false, func() {
 		r.log.snapshot = meta
-		r.log.compactTo(compact, term)
+		r.log.compactTo(compact, part.CompactToTerm)
 		r.snapshotSchedule.isTakingSnapshot = false
 	})
 }
@@ -118,8 +117,7 @@ func (r *Replica) postponeSnapshot(m *raftpb.Message) bool {
 	if m.Type != raftpb.MsgSnap || r.ready.held == nil {
 		return false
 	}
-	postponed := *m
-	r.ready.postponedSnapshot = &postponed
+	r.ready.postponedSnapshot = new(*m)
 	return true
 }
 

@@ -13,7 +13,7 @@ import (
 // write runs, the next writes of all groups are collected, and then share one fsync.
 type storeWriter struct {
 	store        storage.Store
-	observeFsync func(time.Duration)
+	observeFsync func(time.Duration) // may be nil
 	reportFatal  func(error)
 	now          func() time.Duration
 
@@ -53,14 +53,7 @@ func (w *storeWriter) submitWrites(g *Group, writes []ReplicaWrite) {
 		w.nextBatch.needsSync = w.nextBatch.needsSync || x.Sync
 	}
 	w.mu.Unlock()
-	w.wakeLoop()
-}
-
-func (w *storeWriter) wakeLoop() {
-	select {
-	case w.wakeSignal <- struct{}{}:
-	default:
-	}
+	wakeLoop(w.wakeSignal)
 }
 
 // runLoop writes batches until stop is called. After an error of the store, it only drops them: they
@@ -80,7 +73,7 @@ func (w *storeWriter) runLoop() {
 			if err := w.store.Write(b.groupWrites, b.needsSync); err != nil {
 				w.reportFatal(fmt.Errorf("write to the log: %w", err))
 				hasFailed = true
-			} else if b.needsSync {
+			} else if b.needsSync && w.observeFsync != nil {
 				w.observeFsync(w.now() - began)
 			}
 		}
@@ -111,6 +104,6 @@ func (w *storeWriter) stop() {
 	w.mu.Lock()
 	w.isStopped = true
 	w.mu.Unlock()
-	w.wakeLoop()
+	wakeLoop(w.wakeSignal)
 	<-w.loopEnded
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -109,10 +110,7 @@ func (s *failStopFS) runUntilFailure(f func() error) error {
 	go func() { returned <- f() }()
 	select {
 	case err := <-returned:
-		if s.fatalError() != nil {
-			return s.fatalError()
-		}
-		return err
+		return cmp.Or(s.fatalError(), err)
 	case <-s.failedSignal:
 		return s.fatalError()
 	}
@@ -223,8 +221,6 @@ func (s *failStopFS) Lock(string) (io.Closer, error) {
 }
 
 func (s *failStopFS) Unwrap() vfs.FS { return s.FS }
-
-var _ vfs.FS = (*failStopFS)(nil)
 
 // failStopFile is a file or directory of a failStopFS.
 type failStopFile struct {

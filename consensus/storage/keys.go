@@ -92,6 +92,10 @@ func groupBounds(group uint64) (lower, upper []byte) {
 	return lower, binary.BigEndian.AppendUint64([]byte{spaceGroup}, group+1)
 }
 
+func entryKey(group, index uint64) []byte {
+	return groupRecordKey{Group: group, Kind: kindEntry, Index: index}.encode()
+}
+
 func nodeRecordKey(name string) []byte {
 	return append([]byte{spaceNode}, name...)
 }
@@ -135,9 +139,7 @@ func decodeSnapshotMeta(b []byte) (SnapshotMeta, error) {
 // dropped log, or the entry before the start of the log. Raft asks for the term of the latter
 // when it appends the next entry.
 func encodeEntryID(e EntryID) []byte {
-	b := make([]byte, 0, 1+8+8)
-	b = append(b, recordVersion)
-	b = binary.BigEndian.AppendUint64(b, e.Index)
+	b := binary.BigEndian.AppendUint64([]byte{recordVersion}, e.Index)
 	return binary.BigEndian.AppendUint64(b, e.Term)
 }
 

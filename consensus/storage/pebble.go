@@ -94,13 +94,13 @@ func (s *PebbleStore) groupState(id uint64) GroupState {
 	if g, ok := s.groups[id]; ok {
 		return g
 	}
-	return newGroupState(id)
+	return NewGroupState(id)
 }
 
 func (s *PebbleStore) GroupStates() ([]GroupState, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return sortStates(slices.Collect(maps.Values(s.groups))), nil
+	return SortStates(slices.Collect(maps.Values(s.groups))), nil
 }
 
 func (s *PebbleStore) Write(writes []GroupWrite, sync bool) error {
@@ -118,7 +118,7 @@ func (s *PebbleStore) Write(writes []GroupWrite, sync bool) error {
 		w := &writes[i]
 		s.showGroup(s.groupState(w.Group).withoutRemoved(w))
 	}
-	if err := s.commitBatch(sync || needsSync(writes)); err != nil {
+	if err := s.commitBatch(sync || NeedsSync(writes)); err != nil {
 		return err
 	}
 	for _, g := range s.stagedGroups {
@@ -172,72 +172,57 @@ func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
 func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) error {
 	last := old.LastIndex
 	if w.InstallSnapshot {
-		if err := s.deleteEntries(w.Group, old.FirstIndex, last+1); err != nil {
-			return err
-		}
+		s.deleteEntries(w.Group, old.FirstIndex, last+1)
 		last = w.Snapshot.Index
 	}
 	for i := range w.Entries {
-		if err := s.putLogEntry(w.Group, &w.Entries[i]); err != nil {
+		if err := s.putMessage(groupRecordKey{Group: w.Group, Kind: kindEntry, Index: w.Entries[i].Index}, &w.Entries[i]); err != nil {
 			return err
 		}
 	}
 	if n := len(w.Entries); n > 0 {
-		if err := s.deleteEntries(w.Group, w.Entries[n-1].Index+1, last+1); err != nil {
-			return err
-		}
+		s.deleteEntries(w.Group, w.Entries[n-1].Index+1, last+1)
 	}
 	if w.Snapshot != nil {
 		s.putRecord(groupRecordKey{Group: w.Group, Kind: kindSnapshot}, encodeSnapshotMeta(*w.Snapshot))
 	}
 	if next.FirstIndex != old.FirstIndex {
 		if !w.InstallSnapshot {
-			if err := s.deleteEntries(w.Group, old.FirstIndex, next.FirstIndex); err != nil {
-				return err
-			}
+			s.deleteEntries(w.Group, old.FirstIndex, next.FirstIndex)
 		}
 		s.putRecord(groupRecordKey{Group: w.Group, Kind: kindCompacted}, encodeEntryID(EntryID{Index: next.FirstIndex - 1, Term: next.PreviousTerm}))
 	}
 	if !raft.IsEmptyHardState(w.HardState) {
-		return s.putHardState(w.Group, w.HardState)
+		return s.putMessage(groupRecordKey{Group: w.Group, Kind: kindHardState}, &w.HardState)
 	}
 	return nil
 }
 
-// putLogEntry marshals an entry directly into the batch, without a copy.
-func (s *PebbleStore) putLogEntry(group uint64, e *raftpb.Entry) error {
-	op := s.batch.SetDeferred(entryKeyLen, e.Size())
-	groupRecordKey{Group: group, Kind: kindEntry, Index: e.Index}.encodeInto(op.Key)
-	if _, err := e.MarshalToSizedBuffer(op.Value); err != nil {
-		return fmt.Errorf("marshal entry: %w", err)
-	}
-	return op.Finish()
+// sizedMessage is an entry or a hard state.
+type sizedMessage interface {
+	Size() int
+	MarshalToSizedBuffer([]byte) (int, error)
 }
 
-func (s *PebbleStore) putHardState(group uint64, hs raftpb.HardState) error {
-	op := s.batch.SetDeferred(recordKeyLen, hs.Size())
-	groupRecordKey{Group: group, Kind: kindHardState}.encodeInto(op.Key)
-	if _, err := hs.MarshalToSizedBuffer(op.Value); err != nil {
-		return fmt.Errorf("marshal hard state: %w", err)
+// putMessage marshals a message directly into the batch, without a copy.
+func (s *PebbleStore) putMessage(key groupRecordKey, m sizedMessage) error {
+	op := s.batch.SetDeferred(key.encodedLen(), m.Size())
+	key.encodeInto(op.Key)
+	if _, err := m.MarshalToSizedBuffer(op.Value); err != nil {
+		return fmt.Errorf("marshal %T: %w", m, err)
 	}
 	return op.Finish()
 }
 
 func (s *PebbleStore) putRecord(key groupRecordKey, value []byte) {
-	op := s.batch.SetDeferred(key.encodedLen(), len(value))
-	key.encodeInto(op.Key)
-	copy(op.Value, value)
-	_ = op.Finish() // fails only for indexed batches, and this one is not
+	_ = s.batch.Set(key.encode(), value, nil) // fails only for indexed batches, and this one is not
 }
 
 // deleteEntries deletes the entries of [lo, hi) with one range tombstone.
-func (s *PebbleStore) deleteEntries(group, lo, hi uint64) error {
-	if lo >= hi {
-		return nil
+func (s *PebbleStore) deleteEntries(group, lo, hi uint64) {
+	if lo < hi {
+		_ = s.batch.DeleteRange(entryKey(group, lo), entryKey(group, hi), nil) // fails only for indexed batches
 	}
-	return s.batch.DeleteRange(
-		groupRecordKey{Group: group, Kind: kindEntry, Index: lo}.encode(),
-		groupRecordKey{Group: group, Kind: kindEntry, Index: hi}.encode(), nil)
 }
 
 // beginCommit starts a batch with the next commit number. Because of the number no batch
@@ -295,13 +280,13 @@ func (s *PebbleStore) checkUsable() error {
 }
 
 func (s *PebbleStore) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) {
-	if err := s.groupState(group).checkBounds(lo, hi); err != nil || lo >= hi {
+	if err := s.groupState(group).CheckBounds(lo, hi); err != nil || lo >= hi {
 		return nil, err
 	}
 	entries, err := s.readEntries(group, lo, hi, maxBytes)
 	if errors.Is(err, ErrCorrupt) {
 		// A Write may have removed the entries during the read.
-		if gone := s.groupState(group).checkBounds(lo, hi); gone != nil {
+		if gone := s.groupState(group).CheckBounds(lo, hi); gone != nil {
 			return nil, gone
 		}
 	}
@@ -310,10 +295,7 @@ func (s *PebbleStore) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, e
 
 // readEntries reads entries from disk. A missing entry is corruption.
 func (s *PebbleStore) readEntries(group, lo, hi, maxBytes uint64) (entries []raftpb.Entry, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{
-		LowerBound: groupRecordKey{Group: group, Kind: kindEntry, Index: lo}.encode(),
-		UpperBound: groupRecordKey{Group: group, Kind: kindEntry, Index: hi}.encode(),
-	})
+	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: entryKey(group, lo), UpperBound: entryKey(group, hi)})
 	if err != nil {
 		return nil, err
 	}
@@ -391,12 +373,18 @@ func (s *PebbleStore) OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadClos
 }
 
 func (s *PebbleStore) NodeRecord(key string) ([]byte, error) {
-	value, closer, err := s.db.Get(nodeRecordKey(key))
+	value, err := s.readValue(nodeRecordKey(key))
+	return value, asCorruption(s.dataDir, err)
+}
+
+// readValue returns a copy of the value of a key, nil if there is none.
+func (s *PebbleStore) readValue(key []byte) ([]byte, error) {
+	value, closer, err := s.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, asCorruption(s.dataDir, err)
+		return nil, err
 	}
 	value = append([]byte{}, value...)
 	return value, closer.Close()

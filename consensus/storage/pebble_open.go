@@ -178,17 +178,15 @@ func (s *PebbleStore) loadCommits() (acknowledged uint64, err error) {
 		return 0, err
 	}
 	acknowledged, s.peerCommits = decodeLastSynced(synced), decodePeerCommits(peers)
-	value, closer, err := s.db.Get([]byte{spaceCommit})
-	switch {
-	case errors.Is(err, pebble.ErrNotFound):
-		return acknowledged, nil
-	case err != nil:
-		return 0, err
-	case len(value) != 8:
-		return 0, errors.Join(fmt.Errorf("commit number %x: %w", value, ErrCorrupt), closer.Close())
+	value, err := s.readValue([]byte{spaceCommit})
+	if err != nil || value == nil {
+		return acknowledged, err
+	}
+	if len(value) != 8 {
+		return 0, fmt.Errorf("commit number %x: %w", value, ErrCorrupt)
 	}
 	s.commitNumber = binary.BigEndian.Uint64(value)
-	return acknowledged, closer.Close()
+	return acknowledged, nil
 }
 
 // checkLastSynced returns ErrCorrupt if the last commit in the store is older than the
@@ -261,9 +259,7 @@ type pebbleLogger struct {
 }
 
 func (l pebbleLogger) Infof(format string, args ...any) {
-	if e := l.log.Debug(); e.Enabled() {
-		e.Msgf(format, args...)
-	}
+	l.log.Debug().Msgf(format, args...)
 }
 
 func (l pebbleLogger) Errorf(format string, args ...any) {
@@ -312,34 +308,25 @@ func (s *PebbleStore) loadRecord(it *pebble.Iterator) error {
 	g := s.groupState(key.Group)
 	switch key.Kind {
 	case kindHardState:
-		var hs raftpb.HardState
-		if err := hs.Unmarshal(value); err != nil {
+		if err := g.HardState.Unmarshal(value); err != nil {
 			return fmt.Errorf("hard state of group %d: %w: %w", key.Group, err, ErrCorrupt)
 		}
-		g.HardState = hs
 	case kindSnapshot:
-		meta, err := decodeSnapshotMeta(value)
-		if err != nil {
-			return fmt.Errorf("group %d: %w", key.Group, err)
-		}
-		g.Snapshot = meta
+		g.Snapshot, err = decodeSnapshotMeta(value)
 	case kindCompacted:
-		e, err := decodeEntryID(value)
-		if err != nil {
-			return fmt.Errorf("group %d: %w", key.Group, err)
-		}
+		var e EntryID
+		e, err = decodeEntryID(value)
 		g.FirstIndex, g.LastIndex, g.PreviousTerm = e.Index+1, e.Index, e.Term
 	case kindTombstone:
-		e, err := decodeEntryID(value)
-		if err != nil {
-			return fmt.Errorf("group %d: %w", key.Group, err)
-		}
-		g.TombstoneEntry = e
+		g.TombstoneEntry, err = decodeEntryID(value)
 	case kindEntry:
 		if key.Index != g.LastIndex+1 {
 			return fmt.Errorf("group %d: entry %d follows entry %d: %w", key.Group, key.Index, g.LastIndex, ErrCorrupt)
 		}
 		g.LastIndex++
+	}
+	if err != nil {
+		return fmt.Errorf("group %d: %w", key.Group, err)
 	}
 	s.groups[key.Group] = g
 	return nil
@@ -467,8 +454,7 @@ func asCorruption(dir string, err error) error {
 	if err == nil || !errors.Is(err, ErrCorrupt) && !pebble.IsCorruptionError(err) {
 		return err
 	}
-	var known *corruptionError
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*corruptionError](err); ok {
 		return known
 	}
 	return &corruptionError{dir: dir, cause: err}

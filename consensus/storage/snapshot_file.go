@@ -185,7 +185,7 @@ func (d *snapshotDir) openSnapshot(group uint64, meta SnapshotMeta) (io.ReadClos
 		return nil, err
 	}
 	damaged := asCorruption(d.fs.PathDir(d.dir), fmt.Errorf("the content of snapshot %s differs from its metadata: %w", path, ErrCorrupt))
-	return newCheckedReader(f, meta, damaged), nil
+	return &checkedReader{file: f, meta: meta, damagedError: damaged, hash: xxhash.New()}, nil
 }
 
 // checkedReader reads a snapshot file and checks its size and checksum at the end.
@@ -195,10 +195,6 @@ type checkedReader struct {
 	damagedError error // returned if the file is damaged
 	hash         hash.Hash64
 	bytesRead    uint64
-}
-
-func newCheckedReader(file io.ReadCloser, meta SnapshotMeta, damaged error) *checkedReader {
-	return &checkedReader{file: file, meta: meta, damagedError: damaged, hash: xxhash.New()}
 }
 
 func (r *checkedReader) Read(p []byte) (int, error) {

@@ -154,9 +154,7 @@ type SnapshotWriter interface {
 
 // LoadRecord reads a node record that SaveRecord has stored. found is false if it was never
 // set.
-func LoadRecord(s interface {
-	NodeRecord(key string) ([]byte, error)
-}, key string, value any) (found bool, err error) {
+func LoadRecord(s Reader, key string, value any) (found bool, err error) {
 	raw, err := s.NodeRecord(key)
 	if err == nil && raw != nil {
 		if err = json.Unmarshal(raw, value); err != nil {

@@ -6,10 +6,11 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/raft/v3"
+	"go.etcd.io/etcd/raft/v3/raftpb"
 )
 
-// newGroupState returns the state of a group without data.
-func newGroupState(group uint64) GroupState {
+// NewGroupState returns the state of a group without data.
+func NewGroupState(group uint64) GroupState {
 	return GroupState{Group: group, FirstIndex: 1, LastIndex: 0}
 }
 
@@ -19,8 +20,8 @@ func (s GroupState) isEmpty() bool {
 	return raft.IsEmptyHardState(s.HardState) && s.Snapshot.Index == 0 && s.FirstIndex == 1 && s.LastIndex == 0 && s.TombstoneEntry == EntryID{}
 }
 
-// sortStates removes the empty states and orders the others by group id.
-func sortStates(states []GroupState) []GroupState {
+// SortStates removes the empty states and orders the others by group id.
+func SortStates(states []GroupState) []GroupState {
 	states = slices.DeleteFunc(states, GroupState.isEmpty)
 	slices.SortFunc(states, func(a, b GroupState) int { return cmp.Compare(a.Group, b.Group) })
 	return states
@@ -107,8 +108,8 @@ func (s GroupState) checkInvariants() error {
 	return nil
 }
 
-// checkBounds returns nil if all entries of [lo, hi) are in the log.
-func (s GroupState) checkBounds(lo, hi uint64) error {
+// CheckBounds returns nil if all entries of [lo, hi) are in the log.
+func (s GroupState) CheckBounds(lo, hi uint64) error {
 	switch {
 	case lo < s.FirstIndex:
 		return ErrCompacted
@@ -118,8 +119,28 @@ func (s GroupState) checkBounds(lo, hi uint64) error {
 	return nil
 }
 
-// needsSync reports whether a Write must be synced even if its caller does not ask for
+// NeedsSync reports whether a Write must be synced even if its caller does not ask for
 // it.
-func needsSync(writes []GroupWrite) bool {
+func NeedsSync(writes []GroupWrite) bool {
 	return slices.ContainsFunc(writes, func(w GroupWrite) bool { return w.Snapshot != nil })
+}
+
+// LimitSize returns the first entries that fit into maxBytes, but at least one.
+func LimitSize(entries []raftpb.Entry, maxBytes uint64) []raftpb.Entry {
+	var size uint64
+	for i := range entries {
+		size += uint64(entries[i].Size())
+		if size > maxBytes && i > 0 {
+			return entries[:i]
+		}
+	}
+	return entries
+}
+
+// SizeOf returns the encoded size of entries, in bytes.
+func SizeOf(entries []raftpb.Entry) (size uint64) {
+	for i := range entries {
+		size += uint64(entries[i].Size())
+	}
+	return size
 }

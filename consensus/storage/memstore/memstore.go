@@ -4,7 +4,6 @@ package memstore
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,7 +13,6 @@ import (
 	"testing/iotest"
 
 	"github.com/cespare/xxhash/v2"
-	"go.etcd.io/etcd/raft/v3"
 	"go.etcd.io/etcd/raft/v3/raftpb"
 
 	"lockd/consensus/storage"
@@ -54,7 +52,7 @@ type snapshotFileID struct {
 // diskImage is the readable content of a disk.
 type diskImage struct {
 	commitNumber uint64 // number of the last commit
-	groups       map[uint64]*groupImage
+	groups       map[uint64]groupImage
 	nodeRecords  map[string][]byte
 }
 
@@ -67,11 +65,8 @@ var _ storage.Store = (*Store)(nil)
 
 // New returns an empty store.
 func New() *Store {
-	return &Store{currentImage: newDiskImage(), durableImage: newDiskImage(), snapshotFiles: make(map[snapshotFileID][]byte), peerCommits: make(map[uint64]storage.StoreCommitID)}
-}
-
-func newDiskImage() diskImage {
-	return diskImage{groups: make(map[uint64]*groupImage), nodeRecords: make(map[string][]byte)}
+	empty := Store{durableImage: diskImage{nodeRecords: make(map[string][]byte)}, peerCommits: make(map[uint64]storage.StoreCommitID)}
+	return empty.copyDurable()
 }
 
 // InjectFaults makes the store call hook at every Failpoint. No lock is held, so a hook
@@ -105,7 +100,7 @@ func (s *Store) DurableTerm(group, index uint64) (term uint64, known bool) {
 	defer s.mu.Unlock()
 	g := s.durableImage.groups[group]
 	switch {
-	case g == nil || index > g.state.LastIndex:
+	case index > g.state.LastIndex:
 		return 0, true
 	case index < g.state.FirstIndex:
 		return 0, false
@@ -120,13 +115,11 @@ func (s *Store) Crash(kept int) *Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fatalError = errClosed
-	next := New()
 	for _, change := range s.unsyncedChanges[:min(kept, len(s.unsyncedChanges))] {
 		change(&s.durableImage)
 	}
 	s.unsyncedChanges = nil
-	s.copyDurableTo(next)
-	return next
+	return s.copyDurable()
 }
 
 // CopyDurable returns a copy of the disk with all writes that are durable now. The store
@@ -134,19 +127,18 @@ func (s *Store) Crash(kept int) *Store {
 func (s *Store) CopyDurable() *Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := New()
-	s.copyDurableTo(c)
-	return c
+	return s.copyDurable()
 }
 
-func (s *Store) copyDurableTo(next *Store) {
-	next.currentImage, next.durableImage, next.peerCommits = s.durableImage.clone(), s.durableImage.clone(), maps.Clone(s.peerCommits)
+func (s *Store) copyDurable() *Store {
+	next := &Store{currentImage: s.durableImage.clone(), durableImage: s.durableImage.clone(), snapshotFiles: make(map[snapshotFileID][]byte), peerCommits: maps.Clone(s.peerCommits)}
 	for id, g := range next.currentImage.groups {
 		id := snapshotFileIDOf(id, g.state.Snapshot)
 		if f, ok := s.snapshotFiles[id]; ok {
 			next.snapshotFiles[id] = f
 		}
 	}
+	return next
 }
 
 func snapshotFileIDOf(group uint64, meta storage.SnapshotMeta) snapshotFileID {
@@ -154,9 +146,9 @@ func snapshotFileIDOf(group uint64, meta storage.SnapshotMeta) snapshotFileID {
 }
 
 func (m *diskImage) clone() diskImage {
-	c := diskImage{commitNumber: m.commitNumber, groups: make(map[uint64]*groupImage), nodeRecords: maps.Clone(m.nodeRecords)}
+	c := diskImage{commitNumber: m.commitNumber, groups: make(map[uint64]groupImage), nodeRecords: maps.Clone(m.nodeRecords)}
 	for id, g := range m.groups {
-		c.groups[id] = &groupImage{state: g.state, entries: slices.Clone(g.entries)}
+		c.groups[id] = groupImage{state: g.state, entries: slices.Clone(g.entries)}
 	}
 	return c
 }
@@ -166,11 +158,8 @@ func (s *Store) reachFailpoint(op Failpoint) error {
 	s.mu.Lock()
 	hook, failed := s.failpointHook, s.fatalError
 	s.mu.Unlock()
-	if failed != nil {
+	if failed != nil || hook == nil {
 		return failed
-	}
-	if hook == nil {
-		return nil
 	}
 	err := hook(op)
 	if err != nil && op != BeforeRead {
@@ -222,17 +211,13 @@ func (s *Store) GroupStates() ([]storage.GroupState, error) {
 	defer s.mu.Unlock()
 	var states []storage.GroupState
 	for _, g := range s.currentImage.groups {
-		if !isEmptyState(g.state) {
-			states = append(states, g.state)
-		}
+		states = append(states, g.state)
 	}
-	slices.SortFunc(states, func(a, b storage.GroupState) int { return cmp.Compare(a.Group, b.Group) })
-	return states, nil
+	return storage.SortStates(states), nil
 }
 
 func (s *Store) Write(writes []storage.GroupWrite, sync bool) error {
-	withSnapshot := slices.ContainsFunc(writes, func(w storage.GroupWrite) bool { return w.Snapshot != nil })
-	return s.applyWrites(writes, sync || withSnapshot)
+	return s.applyWrites(writes, sync || storage.NeedsSync(writes))
 }
 
 // WriteUnsynced writes without a sync. A crash may lose the changes until the next synced
@@ -273,7 +258,10 @@ func (s *Store) checkAndCopy(writes []storage.GroupWrite) ([]storage.GroupWrite,
 			return nil, err
 		}
 		staged[w.Group] = next
-		w.Entries = cloneEntries(w.Entries)
+		w.Entries = slices.Clone(w.Entries)
+		for j, e := range w.Entries {
+			w.Entries[j].Data = bytes.Clone(e.Data)
+		}
 		if w.Snapshot != nil {
 			meta := *w.Snapshot
 			w.Snapshot = &meta
@@ -285,37 +273,18 @@ func (s *Store) checkAndCopy(writes []storage.GroupWrite) ([]storage.GroupWrite,
 	return writes, nil
 }
 
-func cloneEntries(entries []raftpb.Entry) []raftpb.Entry {
-	entries = slices.Clone(entries)
-	for i := range entries {
-		entries[i].Data = bytes.Clone(entries[i].Data)
-	}
-	return entries
-}
-
 func (m *diskImage) groupState(group uint64) storage.GroupState {
-	if g := m.groups[group]; g != nil {
+	if g, ok := m.groups[group]; ok {
 		return g.state
 	}
-	return emptyState(group)
-}
-
-func emptyState(group uint64) storage.GroupState {
-	return storage.GroupState{Group: group, FirstIndex: 1}
-}
-
-func isEmptyState(s storage.GroupState) bool {
-	return s.LastIndex == 0 && raft.IsEmptyHardState(s.HardState)
+	return storage.NewGroupState(group)
 }
 
 func (m *diskImage) applyWrites(writes []storage.GroupWrite) {
 	for i := range writes {
 		w := &writes[i]
 		g := m.groups[w.Group]
-		if g == nil {
-			g = &groupImage{state: emptyState(w.Group)}
-			m.groups[w.Group] = g
-		}
+		g.state = m.groupState(w.Group)
 		next, err := g.state.AfterWrite(w)
 		if err != nil {
 			panic(fmt.Sprintf("memstore: a write that was accepted: %v", err))
@@ -333,7 +302,7 @@ func (m *diskImage) applyWrites(writes []storage.GroupWrite) {
 		if next.FirstIndex > first {
 			g.entries = slices.Clone(g.entries[next.FirstIndex-first:])
 		}
-		g.state = next
+		m.groups[w.Group] = groupImage{state: next, entries: g.entries}
 	}
 }
 
@@ -352,28 +321,14 @@ func (s *Store) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g := s.currentImage.groups[group]
-	if g == nil {
+	g, ok := s.currentImage.groups[group]
+	if !ok {
 		return nil, storage.ErrUnavailable
 	}
-	switch {
-	case lo < g.state.FirstIndex:
-		return nil, storage.ErrCompacted
-	case hi > g.state.LastIndex+1:
-		return nil, storage.ErrUnavailable
-	case lo >= hi:
-		return nil, nil
+	if err := g.state.CheckBounds(lo, hi); err != nil || lo >= hi {
+		return nil, err
 	}
-	entries := g.entries[lo-g.state.FirstIndex : hi-g.state.FirstIndex]
-	size := uint64(0)
-	for i := range entries {
-		size += uint64(entries[i].Size())
-		if size > maxBytes && i > 0 {
-			entries = entries[:i]
-			break
-		}
-	}
-	return slices.Clip(entries), nil
+	return slices.Clip(storage.LimitSize(g.entries[lo-g.state.FirstIndex:hi-g.state.FirstIndex], maxBytes)), nil
 }
 
 func (s *Store) DropGroup(group uint64) error {
@@ -426,15 +381,10 @@ func (s *Store) SetPeerCommits(commits map[uint64]storage.StoreCommitID) error {
 }
 
 // LogBytes returns the size of the stored entries of a group.
-func (s *Store) LogBytes(group uint64) (total uint64) {
+func (s *Store) LogBytes(group uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.currentImage.groups[group]; g != nil {
-		for i := range g.entries {
-			total += uint64(g.entries[i].Size())
-		}
-	}
-	return total
+	return storage.SizeOf(s.currentImage.groups[group].entries)
 }
 
 // Close makes all writes durable. The store then refuses later writes; Crash returns a
