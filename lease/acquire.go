@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -288,16 +289,9 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 	return l
 }
 
-func (a *acquireContext) effectiveOwner(l *lease) string {
-	if a.cmd.Owner != "" {
-		return a.cmd.Owner
-	}
-	return l.owner
-}
-
 func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 	l := s.leaseForAcquire(a)
-	owner, metadata := a.effectiveOwner(l), newMetadataPairs(a.cmd.Metadata)
+	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
 	to := s.rememberedRecipients(trackedAttempts{a.trackedAttempt()})
 	for _, w := range s.scratch.requestedLocks {
 		var p *lockEntry

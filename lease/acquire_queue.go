@@ -118,7 +118,7 @@ func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
 		lease:          l.id,
 		attempts:       trackedAttempts{a.trackedAttempt()},
 		requestedLocks: slices.Clone(s.scratch.requestedLocks),
-		owner:          a.effectiveOwner(l),
+		owner:          cmp.Or(a.cmd.Owner, l.owner),
 		metadata:       newMetadataPairs(a.cmd.Metadata),
 	}
 }
@@ -215,7 +215,7 @@ func (s *State) queuedRequestsOf(l *lease, namespace string) iter.Seq[*queuedReq
 	}
 }
 
-// enqueueRequest adds a request to the queues of its locks, and starts its timers.
+// enqueueRequest adds a new request to the queues of its locks, and starts the timer of its only attempt.
 func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	for i := range r.requestedLocks {
 		w := &r.requestedLocks[i]
@@ -237,9 +237,7 @@ func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	s.derived.recordBytes += r.sizeBytes()
 	s.queuedRequests.Set(r)
 	s.indexHoldDependencies(r, indexed)
-	for i := range r.attempts {
-		s.startTimer(r.waitTimer(&r.attempts[i]))
-	}
+	s.startTimer(r.waitTimer(&r.attempts[0]))
 }
 
 // holdDependency records that a queued request depends on a lock which its lease already
@@ -464,24 +462,21 @@ type WaitingAttempt struct {
 
 // WaitingAttempts yields all waiting attempts. Those of one request follow each other.
 func (s *State) WaitingAttempts(yield func(WaitingAttempt) bool) {
-	for r := range s.queuedRequests.Scan {
-		if !r.attempts.yieldWaitingAttempts(r.lease, r.anchorLock(), yield) {
-			return
-		}
-	}
-	for t := range s.transactions.Scan {
-		if !t.attempts.yieldWaitingAttempts(t.lease, t.requestedLocks[0].lock, yield) {
-			return
+	for p, anchor := range s.pendingAcquires {
+		for _, w := range p.attempts {
+			if !yield(WaitingAttempt{Attempt: w.attemptID, SendCount: w.sendCount, Lease: p.lease, Namespace: anchor.namespace, Lock: anchor.lock}) {
+				return
+			}
 		}
 	}
 }
 
-func (as trackedAttempts) yieldWaitingAttempts(lease ID, anchor lockName, yield func(WaitingAttempt) bool) bool {
-	for i := range as {
-		w := &as[i]
-		if !yield(WaitingAttempt{Attempt: w.attemptID, SendCount: w.sendCount, Lease: lease, Namespace: anchor.namespace, Lock: anchor.lock}) {
-			return false
+// pendingAcquires yields the queued requests, then the transactions, each with its anchorLock.
+func (s *State) pendingAcquires(yield func(*pendingAcquire, lockName) bool) {
+	for r := range s.queuedRequests.Scan {
+		if !yield(&r.pendingAcquire, r.anchorLock()) {
+			return
 		}
 	}
-	return true
+	s.transactions.Scan(func(t *transaction) bool { return yield(&t.pendingAcquire, t.anchorLock()) })
 }

@@ -57,20 +57,16 @@ func (s *State) countTouchedRecords(records int) { s.scratch.touchedRecords += r
 // isBudgetExhausted reports whether the entry must leave its remaining work to later
 // entries.
 func (s *State) isBudgetExhausted() bool {
-	return s.hasBudget() && s.scratch.touchedRecords >= s.recordBudget
+	return !s.scratch.hasNoBudget && s.scratch.touchedRecords >= s.recordBudget
 }
 
 // remainingReleases returns how many more holders the entry may remove. Half of the
 // budget is for the released locks, which are then deleted or granted to others.
 func (s *State) remainingReleases() int {
-	if !s.hasBudget() {
+	if s.scratch.hasNoBudget {
 		return math.MaxInt
 	}
 	return max(0, s.recordBudget/2-s.scratch.touchedRecords)
-}
-
-func (s *State) hasBudget() bool {
-	return !s.scratch.hasNoBudget
 }
 
 // unfinishedWork is an ended lease, or a lock, for which an earlier entry had no budget

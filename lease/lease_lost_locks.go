@@ -76,10 +76,7 @@ func (s *State) LostLocks(id ID) (lost []*leasepb.LostLock, total int) {
 	if l == nil {
 		return nil, 0
 	}
-	for _, o := range slices.Backward(l.lostLocks) {
-		if len(lost) == MaxListed {
-			break
-		}
+	for _, o := range slices.Backward(l.lostLocks[max(0, len(l.lostLocks)-MaxListed):]) {
 		lost = append(lost, o.message(id))
 	}
 	return lost, len(l.lostLocks)

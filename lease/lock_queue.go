@@ -92,13 +92,9 @@ func (r *entryList) entryWithNumber(number uint64) *lockEntry {
 }
 
 // firstEntryFrom returns the first entry with at least the given number, or nil.
-func (r *entryList) firstEntryFrom(number uint64) (p *lockEntry) {
+func (r *entryList) firstEntryFrom(number uint64) *lockEntry {
 	if r.entryTree != nil {
-		for q := range itemsFrom(r.entryTree, &lockEntry{arrivalNumber: number}) {
-			p = q
-			break
-		}
-		return p
+		return firstOf(itemsFrom(r.entryTree, &lockEntry{arrivalNumber: number}))
 	}
 	if i, _ := r.searchSlice(number); i < len(r.entrySlice) {
 		return r.entrySlice[i]
@@ -120,11 +116,7 @@ func (r *entryList) allEntries(yield func(*lockEntry) bool) {
 		r.entryTree.Scan(yield)
 		return
 	}
-	for _, p := range r.entrySlice {
-		if !yield(p) {
-			return
-		}
-	}
+	slices.Values(r.entrySlice)(yield)
 }
 
 // clone returns a list that can be changed while another goroutine reads this one.

@@ -186,14 +186,15 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	for _, p := range entries {
 		// The request may be cancelled already, with another of its entries.
 		if p.isWaiting() && s.queuedRequest(p.arrivalNumber) != nil {
-			s.releaseEntry(l, p, 0)
+			s.cancelRequest(l, s.mustQueuedRequest(p.arrivalNumber), reasonReleased, leasepb.Code_LOCK_HELD)
 			result.Cancelled = true
 		}
 	}
 	for _, p := range entries {
 		// The command may name a lock twice.
 		if !p.isWaiting() && s.lockEntry(id, p.lock) == p {
-			s.releaseEntry(l, p, cmd.LockDelayMs)
+			s.removeHolder(l, p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: cmd.LockDelayMs})
+			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
 		}
 	}
 	s.removeUnusedOneShot(l)
@@ -204,17 +205,6 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 		result.Cancelled = false // the client is told of the lock alone
 	}
 	return result
-}
-
-// releaseEntry releases a lock, which stays taken for the lock-delay, or cancels the
-// request of a queue entry.
-func (s *State) releaseEntry(l *lease, p *lockEntry, lockDelayMillis int64) {
-	if p.isWaiting() {
-		s.cancelRequest(l, s.mustQueuedRequest(p.arrivalNumber), reasonReleased, leasepb.Code_LOCK_HELD)
-		return
-	}
-	s.removeHolder(l, p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: lockDelayMillis})
-	s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
 }
 
 // forceRelease releases a lock for all its holders, or only for that with the given

@@ -19,15 +19,14 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	s.format = max(s.format, in.format)
 	s.raiseIndexes()
 	s.activeRanges = s.activeRanges.withRanges(in.activeRanges)
-	in.Timers(func(c TimerChange) bool {
-		s.startTimer(c)
-		return true
-	})
+	s.outcome.Timers = slices.AppendSeq(s.outcome.Timers, in.Timers)
 	u := &moveMerge{groupState: s, mergedState: in}
 	u.mergeLocks()
 	u.mergeRequests()
 	u.mergeLeases()
-	u.mergeHomeRecords()
+	addItems(s.transactions, in.transactions)
+	addItems(s.endedLeases, in.endedLeases)
+	addItems(s.keyRecords, in.keyRecords)
 	u.resolveCommitted()
 	u.resolveReunitedLeases()
 	u.dropEndedLeases()
@@ -158,14 +157,6 @@ func (u *moveMerge) removeLocalNamespaces(l *lease) {
 	u.possiblyUnused = append(u.possiblyUnused, l.id)
 }
 
-// mergeHomeRecords adds the remaining records: transactions, ended leases and keys.
-func (u *moveMerge) mergeHomeRecords() {
-	s, in := u.groupState, u.mergedState
-	addItems(s.transactions, in.transactions)
-	addItems(s.endedLeases, in.endedLeases)
-	addItems(s.keyRecords, in.keyRecords)
-}
-
 func addItems[T any](to, from *btree.BTreeG[T]) {
 	for item := range from.Scan {
 		to.Set(item)
@@ -207,18 +198,10 @@ func (u *moveMerge) resolveReunitedLeases() {
 			rounds = append(rounds, of)
 			return true
 		}
-		var left []*intent
-		for x := range s.intentsOf(id, "") {
-			if !pending(x.transactionID, x.lock) {
-				left = append(left, x)
-			}
-		}
-		var queued []*queuedRequest
-		for r := range s.queuedRequestsOf(l, "") {
-			if r.isPrepare() && !pending(r.transactionID, r.anchorLock()) {
-				queued = append(queued, r)
-			}
-		}
+		left := slices.DeleteFunc(slices.Collect(s.intentsOf(id, "")), func(x *intent) bool { return pending(x.transactionID, x.lock) })
+		queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, "")), func(r *queuedRequest) bool {
+			return !r.isPrepare() || pending(r.transactionID, r.anchorLock())
+		})
 		for _, x := range left {
 			s.resolveIntent(l, x, false, nil)
 		}

@@ -192,9 +192,7 @@ func (g *stagedRange) decodeChunks(checksum uint64) (*ExportedRange, error) {
 	hash := xxhash.New()
 	var parts []io.Reader
 	for _, c := range g.chunks {
-		if _, err := hash.Write(c); err != nil {
-			return nil, err
-		}
+		_, _ = hash.Write(c) // never fails
 		parts = append(parts, bytes.NewReader(c))
 	}
 	if hash.Sum64() != checksum {

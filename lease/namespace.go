@@ -23,11 +23,7 @@ type hashRanges []HashRange
 
 // newHashRanges converts the ranges of a command, which may overlap and be in any order.
 func newHashRanges(from []*leasepb.HashRange) hashRanges {
-	var all []HashRange
-	for _, r := range from {
-		all = append(all, HashRange{First: r.First, Last: r.Last})
-	}
-	return normalizeRanges(all)
+	return normalizeRanges(convertAll(from, func(r *leasepb.HashRange) HashRange { return HashRange{First: r.First, Last: r.Last} }))
 }
 
 // normalizeRanges sorts ranges in place, and joins those that overlap or touch.

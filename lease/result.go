@@ -105,19 +105,17 @@ func (s *State) addAttemptResult(a AttemptResult) {
 // Result builds the result of the attempt's acquire. Only the node that serves the
 // attempt needs it.
 func (a *AttemptResult) Result() *leasepb.Result {
-	var r *leasepb.Result
 	switch a.refusalCode {
 	case leasepb.Code_OK:
-		r = resultGranted(a.lease, a.grantedEntries)
+		r := resultGranted(a.lease, a.grantedEntries)
 		r.HasIdempotencyKey, r.Repeated = a.hasIdempotencyKey, a.isRepeated
+		return r
 	case leasepb.Code_LOCK_HELD:
-		r = refuseHeld(a.blockingLocks)
+		return refuseHeld(a.blockingLocks)
 	case leasepb.Code_LEASE_NOT_FOUND:
-		r = refuseLeaseNotFound()
-	default:
-		r = refuseWith(a.refusalCode, a.detail)
+		return refuseLeaseNotFound()
 	}
-	return r
+	return refuseWith(a.refusalCode, a.detail)
 }
 
 // IsFirstGrant reports whether the result is the first grant of its lease.

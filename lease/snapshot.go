@@ -223,9 +223,7 @@ func (c *snapshotCodec) fail(err error) {
 }
 
 func (c *snapshotCodec) failCorrupt(format string, args ...any) {
-	if c.err == nil {
-		c.fail(fmt.Errorf(format, args...))
-	}
+	c.fail(fmt.Errorf(format, args...))
 }
 
 func asUnexpectedEOF(err error) error {

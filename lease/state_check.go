@@ -47,7 +47,7 @@ func (s *State) checkRecords() error {
 	for i, r := range s.activeRanges {
 		c.require(r.First <= r.Last && (i == 0 || s.activeRanges[i-1].Last < r.First), "active range %d is not sorted", i)
 	}
-	c.require(!s.hasBudget() || s.scratch.touchedRecords <= s.recordBudget+maxBudgetOverrun, "the last log entry touched %d records, more than its budget", s.scratch.touchedRecords)
+	c.require(s.scratch.hasNoBudget || s.scratch.touchedRecords <= s.recordBudget+maxBudgetOverrun, "the last log entry touched %d records, more than its budget", s.scratch.touchedRecords)
 	c.require(s.lockIndexes.least <= s.counter && !slices.ContainsFunc(s.lockIndexes.removed, func(index uint64) bool { return index > s.counter }),
 		"the index of a removed lock is above the counter")
 	checkAll(s.leases, c.checkLease)

@@ -62,16 +62,9 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 			return
 		}
 	}
-	for r := range s.queuedRequests.Scan {
-		for i := range r.attempts {
-			if !yield(r.waitTimer(&r.attempts[i])) {
-				return
-			}
-		}
-	}
-	for t := range s.transactions.Scan {
-		for i := range t.attempts {
-			if !yield(t.waitTimer(&t.attempts[i])) {
+	for p, anchor := range s.pendingAcquires {
+		for i := range p.attempts {
+			if !yield(p.waitTimerFor(anchor, &p.attempts[i])) {
 				return
 			}
 		}

@@ -160,9 +160,7 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	l := s.leaseForAcquire(a)
 	t := &transaction{pendingAcquire: s.newPendingAcquire(a, l)}
 	s.addPendingTransaction(l, t)
-	for i := range t.attempts {
-		s.startTimer(t.waitTimer(&t.attempts[i]))
-	}
+	s.startTimer(t.waitTimer(&t.attempts[0]))
 	if !slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return s.isLocallyBlocked(w) }) {
 		for _, w := range t.requestedLocks {
 			if s.ownsNamespace(w.lock.namespace) {

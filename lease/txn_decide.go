@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"slices"
 
 	"lockd/lease/leasepb"
@@ -92,9 +93,7 @@ func (s *State) endTryLocks(t *transaction, answer AttemptResult) trackedAttempt
 func (s *State) endAttempt(t *transaction, w *trackedAttempt, answer AttemptResult) {
 	s.stopTimer(t.waitTimer(w))
 	answer.Attempt, answer.Lease = w.attemptID, t.lease
-	if answer.refusalCode == leasepb.Code_OK {
-		answer.refusalCode = w.refusalCode()
-	}
+	answer.refusalCode = cmp.Or(answer.refusalCode, w.refusalCode())
 	s.addAttemptResult(answer)
 }
 

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -181,7 +182,7 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 func (s *State) createIntents(a *acquireContext) []*lockEntry {
 	l := s.leaseForAcquire(a)
 	a.lease = l
-	owner, metadata := a.effectiveOwner(l), newMetadataPairs(a.cmd.Metadata)
+	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
 	for _, w := range s.scratch.requestedLocks {
 		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, w, a.transactionID, owner, metadata)))
 	}

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"encoding/binary"
 	"math"
 	"strings"
 	"time"
@@ -212,31 +211,28 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 // LongestTTL returns the longest TTL of the next count leases after an id, and one that has
 // it. last is the last of these leases, or ID{} if none follow.
 func (s *State) LongestTTL(after ID, count int) (longest ID, ttlMillis int64, last ID) {
-	var previous ID
 	for l := range itemsFrom(s.leases, &lease{id: after}) {
 		if count == 0 {
-			last = previous
-			break
+			return longest, ttlMillis, last
 		}
-		previous = l.id
+		last = l.id
 		if ttl := max(l.ttlMillis, l.promisedMillis); l.id != after && !l.isRemote && l.endRecord == nil && ttl > ttlMillis {
 			longest, ttlMillis = l.id, ttl
 		}
 		count--
 	}
-	return longest, ttlMillis, last
+	return longest, ttlMillis, ID{}
 }
 
 // Leases returns a page of the leases with their home in a namespace, in order of id, or
 // of all leases if namespace is "". The page begins after the id after. more reports
 // whether another page follows.
 func (s *State) Leases(namespace string, after ID, limit int) (leases []*leasepb.LeaseView, more bool) {
-	first, last := ID{}, uint64(math.MaxUint64)
+	from, last := new(lease), uint64(math.MaxUint64)
 	if namespace != "" {
 		last = HashNamespace(namespace)
-		binary.BigEndian.PutUint64(first[:], last)
+		from.id = smallestLeaseID(last)
 	}
-	from := &lease{id: first}
 	if from.id.HomeHash() <= after.HomeHash() {
 		from.id = after
 	}
