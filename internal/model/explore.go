@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash/maphash"
 	"reflect"
-	"slices"
 	"strings"
 )
 
@@ -62,7 +61,8 @@ func (m Model[S]) Explore() Report {
 				report.QuietStates++
 			}
 			if wrong := m.CheckState(s, quiet); wrong != "" {
-				return Report{len(x.parents), report.QuietStates, wrong, x.traceTo(at)}
+				_, trace := x.traceTo(at)
+				return Report{len(x.parents), report.QuietStates, wrong, trace}
 			}
 		}
 	}
@@ -92,21 +92,20 @@ func (x *exploration[S]) expandState(s S, at uint64) bool {
 	return quiet
 }
 
-// traceTo repeats the steps from the start to a visited state, and describes them.
-func (x *exploration[S]) traceTo(at uint64) []string {
-	var path []uint64
-	for ; x.parents[at] != 0; at = x.parents[at] {
-		path = append(path, at)
+// traceTo repeats the steps from the start to a visited state. It returns that state, and a
+// description of the steps.
+func (x *exploration[S]) traceTo(at uint64) (to S, lines []string) {
+	if x.parents[at] == 0 {
+		return x.StartState, nil
 	}
-	slices.Reverse(path)
-	s := x.StartState
-	var lines []string
-	for i, hash := range path {
-		step, to := x.findStepTo(s, hash)
-		lines = append(lines, fmt.Sprintf("%2d. %v\n      %v", i+1, step, describeState(reflect.ValueOf(&to).Elem())))
-		s = to
-	}
-	return lines
+	from, before := x.traceTo(x.parents[at])
+	x.NextSteps(from, func(step Step, next S) {
+		if lines == nil && maphash.Comparable(x.hashSeed, next) == at {
+			to = next
+			lines = append(before, fmt.Sprintf("%2d. %v\n      %v", len(before)+1, step, describeState(reflect.ValueOf(&to).Elem())))
+		}
+	})
+	return to, lines
 }
 
 // describeState returns the names and values of all fields that are not zero. v must be
@@ -134,17 +133,6 @@ func describeState(v reflect.Value) string {
 		return fmt.Sprint(v)
 	}
 	return "(" + strings.Join(parts, ", ") + ")"
-}
-
-// findStepTo returns the step from s to the state with the given hash.
-func (x *exploration[S]) findStepTo(s S, hash uint64) (step Step, to S) {
-	found := false
-	x.NextSteps(s, func(candidate Step, next S) {
-		if !found && maphash.Comparable(x.hashSeed, next) == hash {
-			step, to, found = candidate, next, true
-		}
-	})
-	return step, to
 }
 
 // A DescentSearch searches for cycles of steps that are not chosen. During the search,

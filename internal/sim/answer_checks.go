@@ -33,12 +33,6 @@ type trackedAcquire struct {
 	stoppedWaitingAt time.Duration
 }
 
-// startAttempt is called before every attempt. retried tells whether an earlier one had
-// no certain answer.
-func (a *trackedAcquire) startAttempt(retried bool) {
-	a.answeredNotDone, a.mayHaveEarlierAttempt = false, retried
-}
-
 func (s *Sim) trackedAcquire(owner string) *trackedAcquire {
 	a := s.reference.acquiresByOwner[owner]
 	if a == nil {

@@ -102,7 +102,7 @@ func (c *simulatedClient) sendRequest(at int, wait, disconnectAfter time.Duratio
 	s := c.sim
 	n := s.nodes[at]
 	var received *requestOutcome
-	var onDisconnect func()
+	onDisconnect := func() {}
 	isFinished := false // the client has an answer or has disconnected
 	answer := func(o requestOutcome) {
 		if !isFinished {
@@ -149,29 +149,20 @@ func (c *simulatedClient) sendRequest(at int, wait, disconnectAfter time.Duratio
 		}
 	}
 	s.scheduleAfter(200*time.Millisecond, watch)
-	limit := wait + clientTimeout
+	limit, withoutAnswer := wait+clientTimeout, "unanswered"
 	if disconnectAfter > 0 {
-		limit = disconnectAfter
+		limit, withoutAnswer = disconnectAfter, "clients that disconnected"
 	}
 	s.scheduleAfter(limit, func() {
 		if !isFinished {
 			isFinished = true
-			if disconnectAfter > 0 {
-				s.eventCounts["clients that disconnected"]++
-			}
-			s.scheduleEvent(n, s.randomDuration(100*time.Microsecond, 10*time.Millisecond), func() {
-				if onDisconnect != nil {
-					onDisconnect()
-				}
-			})
+			s.scheduleEvent(n, s.randomDuration(100*time.Microsecond, 10*time.Millisecond), func() { onDisconnect() })
 			c.continueScript()
 		}
 	})
 	c.suspendCoroutine(struct{}{})
 	if received == nil {
-		if disconnectAfter == 0 {
-			s.eventCounts["unanswered"]++
-		}
+		s.eventCounts[withoutAnswer]++
 		return lostAnswer
 	}
 	s.eventCounts["answer "+string(received.kind)]++
@@ -278,7 +269,7 @@ func (c *simulatedClient) renewLease(at int, id lease.ID) requestOutcome {
 	c.sim.reference.leaseLifetime(id).lastKeepaliveAt = c.sim.now + 10*time.Millisecond
 	return c.sendRequest(at, 0, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		n.renewLease(id, answer)
-		return nil
+		return func() {}
 	})
 }
 
@@ -314,7 +305,7 @@ func (c *simulatedClient) changeTTL(id lease.ID, ttl time.Duration) {
 func (c *simulatedClient) readLock(at int, read api.LockRead) requestOutcome {
 	return c.sendRequest(at, read.Wait, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		if read.Stale && n.readStaleLock(read, answer) {
-			return nil
+			return func() {}
 		}
 		e, view, err := n.clusterCore.NewLockRead(read)
 		return n.runClientRequest(e, err, answer, func() {

@@ -55,12 +55,10 @@ func (c *simulatedClient) Send(r *users.Request) {
 }
 
 // leaseIDOf returns the id of a lease in a history, "" for none.
-func leaseIDOf(text string) (id lease.ID) {
-	if text != "" {
-		var err error
-		if id, err = lease.ParseID(text); err != nil {
-			panic(err)
-		}
+func leaseIDOf(text string) lease.ID {
+	id, err := lease.ParseID(text)
+	if err != nil && text != "" {
+		panic(err)
 	}
 	return id
 }
@@ -108,7 +106,7 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 		copy(cmd.Key.BodyHash, r.IdempotencyKey)
 	}
 	tracked := c.sim.trackedAcquire(r.Owner)
-	tracked.startAttempt(r.IsRepeated)
+	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
 	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)
 }

@@ -45,7 +45,6 @@ func (c *simulatedClient) usePacedLock() {
 		want.Permits = 1 + s.rng.Int64N(want.Limit)
 	}
 	owner, wait := c.user.NewOwner(), s.randomDuration(0, 2*time.Second).Truncate(time.Millisecond)
-	s.trackedAcquire(owner).startAttempt(false)
 	o := c.sendCommand(c.randomNodeIndex(), &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
 		OneShot: &leasepb.NewLease{Owner: owner, TtlMs: 1000 + s.rng.Int64N(3000)}, Locks: []*leasepb.LockRequest{want}, WaitMs: wait.Milliseconds(),
 	}}}, wait, 0, owner)

@@ -37,14 +37,12 @@ var (
 	errDiskFull    = errors.New("no space left on device")
 )
 
-// installFailures injects the errors of this disk into the store of a new process.
-func (d *simulatedDisk) installFailures() {
-	d.store.InjectFaults(func(op memstore.Failpoint) error {
-		if d.nextError != nil && op == d.failingOperation {
-			return d.nextError
-		}
-		return nil
-	})
+// injectedError is the result of an operation of the store.
+func (d *simulatedDisk) injectedError(op memstore.Failpoint) error {
+	if op == d.failingOperation {
+		return d.nextError
+	}
+	return nil
 }
 
 // loseUnsynced simulates a crash: a random number of the oldest unsynced changes
@@ -61,15 +59,12 @@ func (d *simulatedDisk) loseUnsynced() {
 // clearFaults removes all faults and keeps the data.
 func (d *simulatedDisk) clearFaults() { d.slowSyncTime, d.isHung, d.nextError = 0, false, nil }
 
-// drawSyncTime returns the duration of a sync; ok is false if the sync hangs.
-func (d *simulatedDisk) drawSyncTime() (took time.Duration, ok bool) {
-	switch {
-	case d.isHung:
-		return 0, false
-	case d.slowSyncTime > 0:
-		return d.node.sim.randomDuration(d.slowSyncTime/2, d.slowSyncTime), true
+// drawSyncTime returns the duration of a sync.
+func (d *simulatedDisk) drawSyncTime() time.Duration {
+	if d.slowSyncTime > 0 {
+		return d.node.sim.randomDuration(d.slowSyncTime/2, d.slowSyncTime)
 	}
-	return d.node.sim.randomDuration(200*time.Microsecond, 2*time.Millisecond), true
+	return d.node.sim.randomDuration(200*time.Microsecond, 2*time.Millisecond)
 }
 
 // diskWriter writes for all replicas of a process, in batches.
@@ -117,10 +112,10 @@ func (w *diskWriter) startWrite() {
 	}
 	w.node.traceEvent("write", uint64(len(parts)), 0, nil)
 	finish := func() { w.finishWrite(writes, sync) }
-	if took, ok := w.node.disk.drawSyncTime(); !ok {
+	if w.node.disk.isHung {
 		w.finishHungWrite = finish
 	} else {
-		w.node.scheduleAfter(took, finish)
+		w.node.scheduleAfter(w.node.disk.drawSyncTime(), finish)
 	}
 }
 
@@ -149,8 +144,7 @@ func (d *simulatedDisk) resumeHungWrite() {
 	d.isHung = false
 	w := &d.writer
 	if w.finishHungWrite != nil && d.node.bootID != 0 {
-		finish := w.finishHungWrite
+		d.node.scheduleAfter(0, w.finishHungWrite)
 		w.finishHungWrite = nil
-		d.node.scheduleAfter(0, finish)
 	}
 }

@@ -92,7 +92,7 @@ func TestReferenceModelReportsWrongMoves(t *testing.T) {
 		},
 		"a move loses a holder": func(s *Sim) {
 			grantAll(s.reference.groupRecord(1))
-			s.reference.lockHistories[lockName{"jobs", "a"}] = &lockHistory{holders: map[lease.ID]lockHolder{{1}: {mode: leasepb.Mode_MODE_EXCLUSIVE}}}
+			s.reference.lockHistories[lockName{"jobs", "a"}] = &lockHistory{holders: map[lease.ID]*lockHolder{{1}: {mode: leasepb.Mode_MODE_EXCLUSIVE}}}
 			s.reference.checkMovedLocks(&leasepb.Command{Op: &leasepb.Command_Thaw{Thaw: &leasepb.Thaw{Move: all}}})
 		},
 		"a move loses a queue entry": func(s *Sim) {

@@ -67,7 +67,10 @@ func (w *simulatedNetwork) sendRaftMessage(from *simulatedNode, id consensus.Gro
 	s.reference.checkSentMessage(from, id, m)
 	to := w.nodeWithID(consensus.NodeOf(m.To))
 	if to == nil || !from.knowsMember(to) || w.isKeptApart(from, to) {
-		w.reportUndeliverable(from, id, m)
+		w.reportUnreachable(from, id, consensus.NodeOf(m.To))
+		if m.Type == raftpb.MsgSnap {
+			from.postToReplica(id, func(r *consensus.Replica) { r.ReportSnapshot(consensus.ReplicaID(m.To), false) })
+		}
 		return
 	}
 	x := w.linkBetween(from, to)
@@ -99,7 +102,7 @@ func (w *simulatedNetwork) sendRaftMessage(from *simulatedNode, id consensus.Gro
 		s.scheduleAfter(s.randomDuration(time.Second, 10*s.cfg.FaultDuration), func() {
 			if to.bootID != 0 && !w.linkBetween(from, to).isCut {
 				s.eventCounts["messages delayed by seconds"]++
-				s.scheduleEvent(to, 0, func() { w.receiveRaftMessage(to, from, id, m) })
+				deliver(0)
 			}
 		})
 	}
@@ -117,21 +120,9 @@ func describeMessage(m raftpb.Message) string {
 	return fmt.Sprintf("%s %x->%x term %d log %d/%d commit %d entries %d reject %v ctx %x", m.Type, m.From, m.To, m.Term, m.LogTerm, m.Index, m.Commit, len(m.Entries), m.Reject, m.Context)
 }
 
-// reportUndeliverable reports a message to its sender if the receiver does not exist or
-// is not a member that the sender knows.
-func (w *simulatedNetwork) reportUndeliverable(from *simulatedNode, id consensus.GroupID, m raftpb.Message) {
-	to := consensus.NodeOf(m.To)
-	w.reportUnreachable(from, id, to)
-	if g := from.hostedGroups[id]; m.Type == raftpb.MsgSnap && g != nil {
-		g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(consensus.ReplicaID(m.To), false) })
-	}
-}
-
 func (w *simulatedNetwork) reportUnreachable(from *simulatedNode, id consensus.GroupID, to consensus.NodeID) {
 	w.sim.scheduleEvent(from, 10*time.Millisecond, func() {
-		if g := from.hostedGroups[id]; g != nil {
-			g.postEvent(func(time.Duration) { g.replica.ReportUnreachable(to) })
-		}
+		from.postToReplica(id, func(r *consensus.Replica) { r.ReportUnreachable(to) })
 	})
 }
 
@@ -151,9 +142,7 @@ func (w *simulatedNetwork) sendSnapshot(from, to *simulatedNode, id consensus.Gr
 			return
 		}
 		isReported = true
-		if g := from.hostedGroups[id]; g != nil {
-			g.postEvent(func(time.Duration) { g.replica.ReportSnapshot(consensus.ReplicaID(m.To), ok) })
-		}
+		from.postToReplica(id, func(r *consensus.Replica) { r.ReportSnapshot(consensus.ReplicaID(m.To), ok) })
 	}
 	s.scheduleEvent(from, 5*time.Second, func() { reportResult(false) }) // the receiver may end without an answer
 	s.scheduleAfter(w.drawLatency(w.linkBetween(from, to))+s.randomDuration(time.Millisecond, 200*time.Millisecond), func() {
@@ -267,8 +256,8 @@ func (w *simulatedNetwork) connectUntilDone(from, to *simulatedNode) {
 			return
 		}
 		c := &processConnection{from: from, to: to, fromBoot: from.bootID, toBoot: to.bootID}
-		c.requestPipe = orderedPipe{network: w, connection: c, from: from, to: to, receiverBoot: to.bootID}
-		c.replyPipe = orderedPipe{network: w, connection: c, from: to, to: from, receiverBoot: from.bootID}
+		c.requestPipe = orderedPipe{connection: c, from: from, to: to, receiverBoot: to.bootID}
+		c.replyPipe = orderedPipe{connection: c, from: to, to: from, receiverBoot: from.bootID}
 		w.connections = append(w.connections, c)
 		to.peerRegistry.ProcessConnected(from.newHelloFor(to))
 		to.clusterCore.LinkOpened(from.bootID)
@@ -330,19 +319,16 @@ func (w *simulatedNetwork) monitorConnection(c *processConnection) {
 	var look func()
 	look = func() {
 		dead := c.from.bootID != c.fromBoot || c.to.bootID != c.toBoot
+		sender, receiver = sender+every, receiver+every
 		// An end hears the other while the other process runs and the link from it is
 		// whole.
-		if dead || c.to.load.isPaused || w.linkBetween(c.to, c.from).isCut {
-			sender += every
-		} else {
+		if !dead && !c.to.load.isPaused && !w.linkBetween(c.to, c.from).isCut {
 			sender = 0
 		}
-		if dead || c.from.load.isPaused || w.linkBetween(c.from, c.to).isCut {
-			receiver += every
-		} else {
+		if !dead && !c.from.load.isPaused && !w.linkBetween(c.from, c.to).isCut {
 			receiver = 0
 		}
-		if sender == 0 && !c.brokenForSender && c.from.bootID == c.fromBoot && !c.from.load.isPaused && !w.linkBetween(c.from, c.to).isCut {
+		if sender == 0 && !c.brokenForSender && receiver == 0 {
 			c.from.notePingAnswered(c.to)
 		}
 		if sender >= silenceTimeout && !c.brokenForSender && !c.from.load.isPaused || c.closedForReceiver && !w.linkBetween(c.to, c.from).isCut {
@@ -402,7 +388,7 @@ func (w *simulatedNetwork) noteClosedForReceiver(c *processConnection) {
 		}
 		for _, id := range c.to.groupIDs() {
 			g := c.to.hostedGroups[id]
-			g.postEvent(func(now time.Duration) { g.replica.PeerDisconnected(now, c.from.id) })
+			g.PostTask(func(now time.Duration) { g.replica.PeerDisconnected(now, c.from.id) })
 		}
 		c.to.peerRegistry.ProcessDisconnected(c.fromBoot)
 		c.to.clusterCore.LinkClosed(c.fromBoot)
@@ -487,7 +473,6 @@ func (w *simulatedNetwork) delayCall(r *remoteCall, payload []byte) {
 
 // orderedPipe is one direction of a connection. It delivers in the order of sending.
 type orderedPipe struct {
-	network      *simulatedNetwork
 	connection   *processConnection
 	from, to     *simulatedNode
 	receiverBoot uint64
@@ -501,7 +486,8 @@ type pipeMessage struct {
 
 // sendInOrder runs deliver at the receiver, after all earlier deliveries.
 func (p *orderedPipe) sendInOrder(deliver func()) {
-	p.messageQueue = append(p.messageQueue, pipeMessage{p.network.sim.now + p.network.drawLatency(p.network.linkBetween(p.from, p.to)), deliver})
+	s := p.from.sim
+	p.messageQueue = append(p.messageQueue, pipeMessage{s.now + s.network.drawLatency(s.network.linkBetween(p.from, p.to)), deliver})
 	if len(p.messageQueue) == 1 {
 		p.deliverArrived()
 	}
@@ -510,7 +496,7 @@ func (p *orderedPipe) sendInOrder(deliver func()) {
 // deliverArrived runs the deliveries that are due. They wait while the link is cut, and
 // are lost when both ends have closed the connection.
 func (p *orderedPipe) deliverArrived() {
-	s := p.network.sim
+	s := p.from.sim
 	for len(p.messageQueue) > 0 {
 		head := p.messageQueue[0]
 		wait := head.arrivesAt - s.now
@@ -518,7 +504,7 @@ func (p *orderedPipe) deliverArrived() {
 		case p.to.bootID != p.receiverBoot || p.connection.brokenForSender && p.connection.closedForReceiver:
 			p.messageQueue = nil
 			return
-		case p.network.linkBetween(p.from, p.to).isCut:
+		case s.network.linkBetween(p.from, p.to).isCut:
 			wait = max(wait, 50*time.Millisecond)
 		}
 		if wait > 0 {

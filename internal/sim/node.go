@@ -129,10 +129,8 @@ func (n *simulatedNode) traceEvent(eventName string, a, b uint64, text func() st
 type randomSource struct{ sim *Sim }
 
 func (r randomSource) Read(p []byte) (int, error) {
-	for i := 0; i < len(p); i += 8 {
-		var b [8]byte
-		binary.LittleEndian.PutUint64(b[:], r.sim.rng.Uint64())
-		copy(p[i:], b[:])
+	for part := range slices.Chunk(p, 8) {
+		copy(part, binary.LittleEndian.AppendUint64(nil, r.sim.rng.Uint64()))
 	}
 	return len(p), nil
 }
@@ -149,11 +147,9 @@ func (n *simulatedNode) startProcess() {
 	n.hostedGroups, n.openRequests, n.openRemoteCalls = make(map[consensus.GroupID]*replicaShell), nil, 0
 	n.replaySpeed = n.sim.replicaSettings.replaySpeed
 	n.disk.writer = diskWriter{node: n}
-	n.disk.installFailures()
+	n.disk.store.InjectFaults(n.disk.injectedError)
 	n.traceEvent("start", n.bootID, 0, nil)
-	if err := n.enterCluster(); err != nil {
-		n.cannotStart(err)
-	}
+	n.checkStart(n.enterCluster())
 }
 
 // enterCluster starts the system group's replica of a member. Any other node asks to join
@@ -212,6 +208,13 @@ func (n *simulatedNode) isServing() bool { return n.bootID != 0 && n.clusterCore
 // groupIDs returns the groups of which this node has a replica, in order.
 func (n *simulatedNode) groupIDs() []consensus.GroupID {
 	return slices.Sorted(maps.Keys(n.hostedGroups))
+}
+
+// postToReplica runs a task in the next turn of this node's replica of a group, if there is one.
+func (n *simulatedNode) postToReplica(id consensus.GroupID, task func(*consensus.Replica)) {
+	if g := n.hostedGroups[id]; g != nil {
+		g.PostTask(func(time.Duration) { task(g.replica) })
+	}
 }
 
 // localReplica returns this node's replica of a group, or nil.
@@ -281,14 +284,15 @@ func (n *simulatedNode) adoptTopology() {
 			StartReplica: n.startReplica, StopReplica: n.removeReplica, Store: n.disk.store,
 		})
 	}
-	if err != nil {
-		n.cannotStart(err)
-	}
+	n.checkStart(err)
 }
 
-// cannotStart ends a process that its store prevents from starting. Only an injected disk
-// error may do that.
-func (n *simulatedNode) cannotStart(err error) {
+// checkStart ends the process if a step of its start has failed. Only an injected disk error
+// may cause that.
+func (n *simulatedNode) checkStart(err error) {
+	if err == nil {
+		return
+	}
 	if !errors.Is(err, errInputOutput) && !errors.Is(err, errDiskFull) {
 		n.sim.reportViolation("node %s cannot start: %v", n.name, err)
 	}
@@ -375,11 +379,10 @@ func (n *simulatedNode) failProcess(err error) {
 func (n *simulatedNode) resumeProcess() {
 	n.traceEvent("resume", 0, 0, nil)
 	n.load.isPaused, n.load.slowUntil = false, n.sim.now
-	waiting := n.load.postponedEvents
-	n.load.postponedEvents = nil
-	for _, e := range waiting {
-		n.sim.scheduleEvent(n, 0, e.action)
+	for _, e := range n.load.postponedEvents {
+		n.scheduleAfter(0, e.action)
 	}
+	n.load.postponedEvents = nil
 }
 
 // replicaShell runs the turns of a replica and delivers its messages and writes.
@@ -419,7 +422,8 @@ func (g *replicaShell) scheduleTurn() {
 // isRemoved tells whether this replica was removed from the node.
 func (g *replicaShell) isRemoved() bool { return g.node.hostedGroups[g.id] != g }
 
-func (g *replicaShell) postEvent(event func(time.Duration)) {
+// PostTask implements routing.GroupClient.
+func (g *replicaShell) PostTask(event func(time.Duration)) {
 	if g.isRemoved() {
 		return
 	}
@@ -527,7 +531,7 @@ func (g *replicaShell) takeSnapshot(t *consensus.SnapshotRequest) {
 		return
 	}
 	g.node.sim.eventCounts["snapshots taken"]++
-	g.postEvent(func(now time.Duration) { g.replica.SnapshotWritten(now, meta) })
+	g.PostTask(func(now time.Duration) { g.replica.SnapshotWritten(now, meta) })
 }
 
 func (g *replicaShell) installSnapshot(meta storage.SnapshotMeta) {
@@ -539,7 +543,7 @@ func (g *replicaShell) installSnapshot(meta storage.SnapshotMeta) {
 		g.node.failProcess(err)
 		return
 	}
-	g.postEvent(func(now time.Duration) {
+	g.PostTask(func(now time.Duration) {
 		empty := g.replica.AppliedIndex() == 0
 		g.replica.SnapshotRestored(now, meta, func() {
 			if empty {
@@ -567,9 +571,6 @@ func (g *replicaShell) Propose(p consensus.Proposal) {
 	g.scheduleTurn()
 }
 
-// PostTask implements routing.GroupClient.
-func (g *replicaShell) PostTask(f func(time.Duration)) { g.postEvent(f) }
-
 // Query implements routing.GroupClient.
 func (g *replicaShell) Query(q any, done func(any, error)) {
 	g.enqueueQuery(consensus.Query{MachineQuery: linearizableQuery{q, g.node.sim.now}, Done: done})
@@ -590,7 +591,7 @@ func (g *replicaShell) TransferLeader(to consensus.NodeID) error {
 	if !consensus.CanTakeOver(g.Progress(), to) {
 		return consensus.ErrCannotTakeOver
 	}
-	g.postEvent(func(now time.Duration) { g.replica.TransferLeader(now, to) })
+	g.PostTask(func(now time.Duration) { g.replica.TransferLeader(now, to) })
 	return nil
 }
 

@@ -94,9 +94,7 @@ func (n *simulatedNode) requestToJoin() error {
 	})
 	n.scheduleAfter(s.randomDuration(maxJoinRetryTime/4, maxJoinRetryTime), func() {
 		if n.clusterCore == nil {
-			if err := n.requestToJoin(); err != nil {
-				n.cannotStart(err)
-			}
+			n.checkStart(n.requestToJoin())
 		}
 	})
 	return nil
@@ -128,9 +126,7 @@ func (n *simulatedNode) handleJoinAnswer(answer []byte, err error) {
 	if err = sharding.PersistJoinReply(n.disk.store, answer); err == nil {
 		err = n.enterCluster()
 	}
-	if err != nil {
-		n.cannotStart(err)
-	}
+	n.checkStart(err)
 }
 
 // retireProcess implements sharding.ReplicaHost. The process hands over its leaderships

@@ -277,7 +277,8 @@ func TestDeadClientsWhileLeadersChange(t *testing.T) {
 			report(t, r, err)
 			continue
 		}
-		for id, l := range s.sortedLeases() {
+		for _, id := range s.sortedLeases() {
+			l := s.reference.leaseLifetime(id)
 			if l.endedByTTL {
 				ended++
 				if lived := l.endedAt - l.runsSince; lived > limit {

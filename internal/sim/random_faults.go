@@ -247,35 +247,29 @@ func (s *Sim) cutOff(n *simulatedNode) { faults.Inject(s, faults.LeaderCutOff, n
 
 // CutLinks implements faults.Cluster. It cuts the selected links for a while.
 func (s *Sim) CutLinks(isCut func(from, to *simulatedNode) bool) {
-	var cut []*networkLink
-	for _, a := range s.nodes {
-		for _, b := range s.nodes {
-			if w := s.network.linkBetween(a, b); a != b && !w.isCut && isCut(a, b) {
-				w.isCut = true
-				cut = append(cut, w)
-			}
-		}
-	}
-	s.endFaultLater([]time.Duration{time.Second, 4 * time.Second, 10 * time.Second}[s.rng.IntN(3)], func() {
-		for _, w := range cut {
-			w.isCut = false
-		}
-	})
+	most := []time.Duration{time.Second, 4 * time.Second, 10 * time.Second}[s.rng.IntN(3)]
+	isChosen := func(a, b *simulatedNode) bool { return a != b && !s.network.linkBetween(a, b).isCut && isCut(a, b) }
+	s.changeLinks(isChosen, most, func(w *networkLink) { w.isCut = true }, func(w *networkLink) { w.isCut = false })
 }
 
 // changeSomeLinks changes a random set of links for a while.
 func (s *Sim) changeSomeLinks(begin, end func(*networkLink)) {
-	var changed []*networkLink
 	all := s.randomChance(0.5)
+	s.changeLinks(func(_, _ *simulatedNode) bool { return all || s.randomChance(0.3) }, 8*time.Second, begin, end)
+}
+
+// changeLinks changes the chosen links for a random time up to most.
+func (s *Sim) changeLinks(isChosen func(from, to *simulatedNode) bool, most time.Duration, begin, end func(*networkLink)) {
+	var changed []*networkLink
 	for _, a := range s.nodes {
 		for _, b := range s.nodes {
-			if w := s.network.linkBetween(a, b); all || s.randomChance(0.3) {
+			if w := s.network.linkBetween(a, b); isChosen(a, b) {
 				begin(w)
 				changed = append(changed, w)
 			}
 		}
 	}
-	s.endFaultLater(8*time.Second, func() {
+	s.endFaultLater(most, func() {
 		for _, w := range changed {
 			end(w)
 		}
@@ -348,15 +342,11 @@ func (s *Sim) checkProgress() {
 // may be left.
 func (s *Sim) drainClients() {
 	s.clientsEnding = true
-	var left error
-	empty := func() bool {
-		left = s.checkNothingLeft()
-		return left == nil
-	}
+	empty := func() bool { return s.checkNothingLeft() == nil }
 	within := drainTimeout + 100*s.cfg.turnDuration
 	s.runEventsUntil(s.now+within, empty)
 	if s.violation == nil && !empty() {
-		s.reportViolation("%s after the last client began to end its leases: %v", within, left)
+		s.reportViolation("%s after the last client began to end its leases: %v", within, s.checkNothingLeft())
 	}
 	if !s.cfg.WithoutFaults || s.violation != nil {
 		return

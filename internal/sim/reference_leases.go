@@ -2,7 +2,6 @@ package sim
 
 import (
 	"bytes"
-	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -37,16 +36,13 @@ type leaseLifetime struct {
 func (w *referenceModel) followLeaseEnd(r *groupRecord, id lease.ID) {
 	var remoteLocks []*lockHistory
 	for name, l := range w.lockHistories {
-		if _, holds := l.holders[id]; holds && !r.fullState.OwnsHash(lease.HashNamespace(name.namespace)) {
+		if l.holders[id] != nil && !r.fullState.OwnsHash(lease.HashNamespace(name.namespace)) {
 			remoteLocks = append(remoteLocks, l)
 		}
 	}
 	if len(remoteLocks) > 0 {
 		w.expectWithinSecond("lease ends that reached other groups", grantKey{lease: id}, func() bool {
-			return !slices.ContainsFunc(remoteLocks, func(l *lockHistory) bool {
-				_, still := l.holders[id]
-				return still
-			})
+			return !slices.ContainsFunc(remoteLocks, func(l *lockHistory) bool { return l.holders[id] != nil })
 		})
 	}
 }
@@ -149,14 +145,7 @@ func (w *referenceModel) noteRenewal(id lease.ID, received, ttl, expiresIn time.
 	w.sim.eventCounts["renewals"]++
 }
 
-// sortedLeases yields all leases of the run in the order of their ids.
-func (s *Sim) sortedLeases() iter.Seq2[lease.ID, *leaseLifetime] {
-	return func(yield func(lease.ID, *leaseLifetime) bool) {
-		ids := slices.SortedFunc(maps.Keys(s.reference.leaseLifetimes), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) })
-		for _, id := range ids {
-			if !yield(id, s.reference.leaseLifetimes[id]) {
-				return
-			}
-		}
-	}
+// sortedLeases returns the ids of all leases of the run, in order.
+func (s *Sim) sortedLeases() []lease.ID {
+	return slices.SortedFunc(maps.Keys(s.reference.leaseLifetimes), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) })
 }

@@ -40,7 +40,7 @@ func (w *referenceModel) noteStoppedWait(id lease.ID, owner string) {
 type lockHistory struct {
 	lastToken  uint64
 	lockDelays []lockDelay // may be over
-	holders    map[lease.ID]lockHolder
+	holders    map[lease.ID]*lockHolder
 	queue      []queueEntry
 }
 
@@ -66,11 +66,7 @@ type queueEntry struct {
 func (w *referenceModel) holdsAnyOf(id lease.ID, a *leasepb.Acquire) bool {
 	return slices.ContainsFunc(a.Locks, func(l *leasepb.LockRequest) bool {
 		record := w.lockHistories[lockName{l.Namespace, l.Lock}]
-		if record == nil {
-			return false
-		}
-		_, held := record.holders[id]
-		return held
+		return record != nil && record.holders[id] != nil
 	})
 }
 
@@ -83,7 +79,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 	name := lockName{e.Namespace, e.Lock}
 	l := w.lockHistories[name]
 	if l == nil {
-		l = &lockHistory{holders: make(map[lease.ID]lockHolder)}
+		l = &lockHistory{holders: make(map[lease.ID]*lockHolder)}
 		w.lockHistories[name] = l
 	}
 	w.sim.traceEvent(nil, "event", e.Index, e.Token, func() string {
@@ -116,7 +112,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			delete(l.holders, e.Lease)
 			if delay := w.lockDelayAfter(e); delay > 0 {
 				w.sim.eventCounts["lock-delays after "+e.Type.String()]++
-				l.lockDelays = append(l.lockDelays, lockDelay{h, w.sim.now + time.Duration(float64(delay)/maxClockRate), e.Index})
+				l.lockDelays = append(l.lockDelays, lockDelay{*h, w.sim.now + time.Duration(float64(delay)/maxClockRate), e.Index})
 			}
 		} else {
 			l.removeFromQueue(e.Lease)
@@ -229,14 +225,14 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 			s.reportViolation("S1: %v is granted to %s (%s) while %s holds it (%s)", name, e.Lease, e.Mode, id, h.mode)
 		}
 	}
-	l.holders[e.Lease] = lockHolder{mode: e.Mode}
+	l.holders[e.Lease] = &lockHolder{mode: e.Mode}
 	if e.Mode == leasepb.Mode_MODE_PERMIT {
 		v := w.stateOwningHash(lease.HashNamespace(name.namespace)).Lock(name.namespace, name.lock)
 		permits := delayedPermits
 		for _, h := range v.Holders {
 			permits += h.Permits
 			if lease.IDFromBytes(h.Lease) == e.Lease {
-				l.holders[e.Lease] = lockHolder{e.Mode, h.Permits}
+				l.holders[e.Lease].permits = h.Permits
 			}
 		}
 		if permits > v.Limit {
@@ -250,10 +246,7 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 // state.
 func (w *referenceModel) isHeldUnderToken(name lockName, id lease.ID, token uint64) bool {
 	state := w.stateOwningHash(lease.HashNamespace(name.namespace))
-	if state == nil {
-		return false
-	}
-	return slices.ContainsFunc(state.Lock(name.namespace, name.lock).Holders, func(h *leasepb.Holder) bool {
+	return state != nil && slices.ContainsFunc(state.Lock(name.namespace, name.lock).Holders, func(h *leasepb.Holder) bool {
 		return lease.IDFromBytes(h.Lease) == id && h.Token == token
 	})
 }
@@ -261,8 +254,7 @@ func (w *referenceModel) isHeldUnderToken(name lockName, id lease.ID, token uint
 // comparableView encodes a view without its index and remaining times. Two reads at the
 // same index must give the same text. It returns "" where views cannot be compared.
 func (w *referenceModel) comparableView(v *leasepb.LockView) string {
-	state := w.stateOwningHash(lease.HashNamespace(v.Namespace))
-	if state == nil {
+	if w.stateOwningHash(lease.HashNamespace(v.Namespace)) == nil {
 		return ""
 	}
 	look := proto.CloneOf(v)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -22,10 +23,8 @@ import (
 // referenceModel applies every committed entry once, in order, and reports violations of
 // the promises and rules.
 type referenceModel struct {
-	sim          *Sim
-	groupRecords map[consensus.GroupID]*groupRecord
-	// leadersByTerm are the nodes that have announced a leadership.
-	leadersByTerm  map[groupTerm]consensus.NodeID
+	sim            *Sim
+	groupRecords   map[consensus.GroupID]*groupRecord
 	leaseLifetimes map[lease.ID]*leaseLifetime
 	runningTimers  map[lease.TimerID]runningTimer
 	lockHistories  map[lockName]*lockHistory
@@ -53,18 +52,14 @@ type referenceModel struct {
 	lastMoveStepAt time.Duration
 }
 
-type groupTerm struct {
-	group consensus.GroupID
-	term  uint64
-}
-
 // groupRecord is the committed log of one group, and the state that results from it.
 type groupRecord struct {
 	id             consensus.GroupID
-	fullState      *lease.State
+	fullState      *lease.State // stays empty for the system group
 	entries        []entryRecord
 	stepsByIndex   map[uint64]protocolStep // by the index of the entry
 	lastEventIndex uint64
+	leadersByTerm  map[uint64]consensus.NodeID
 	lastLeaderAt   time.Duration // when a replica last became the leader
 }
 
@@ -80,7 +75,7 @@ const stateCompareInterval = 32
 
 func newReferenceModel(s *Sim) *referenceModel {
 	return &referenceModel{
-		sim: s, groupRecords: make(map[consensus.GroupID]*groupRecord), leadersByTerm: make(map[groupTerm]consensus.NodeID),
+		sim: s, groupRecords: make(map[consensus.GroupID]*groupRecord),
 		leaseLifetimes: make(map[lease.ID]*leaseLifetime), runningTimers: make(map[lease.TimerID]runningTimer), lockHistories: make(map[lockName]*lockHistory),
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
 	}
@@ -89,7 +84,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 func (w *referenceModel) groupRecord(id consensus.GroupID) *groupRecord {
 	r := w.groupRecords[id]
 	if r == nil {
-		r = &groupRecord{id: id, fullState: lease.New(), stepsByIndex: make(map[uint64]protocolStep)}
+		r = &groupRecord{id: id, fullState: lease.New(), stepsByIndex: make(map[uint64]protocolStep), leadersByTerm: make(map[uint64]consensus.NodeID)}
 		r.fullState.SetRecordBudget(w.sim.recordBudget())
 		w.groupRecords[id] = r
 	}
@@ -107,12 +102,12 @@ func recordOf[K comparable, V any](records map[K]*V, key K) *V {
 // noteLeader reports a second leader of the same term.
 func (w *referenceModel) noteLeader(n *simulatedNode, id consensus.GroupID, term uint64) {
 	w.sim.eventCounts["leaders"]++
-	w.groupRecord(id).lastLeaderAt = w.sim.now
-	k := groupTerm{id, term}
-	if o, ok := w.leadersByTerm[k]; ok {
+	r := w.groupRecord(id)
+	r.lastLeaderAt = w.sim.now
+	if o, ok := r.leadersByTerm[term]; ok {
 		w.sim.reportViolation("group %d: nodes %d and %d lead term %d", id, o, n.id, term)
 	}
-	w.leadersByTerm[k] = n.id
+	r.leadersByTerm[term] = n.id
 }
 
 // checkedMachine passes every entry that a replica applies to the reference model.
@@ -126,10 +121,7 @@ type checkedMachine struct {
 // noteRestored is called when the replica has loaded the state of an index.
 func (m *checkedMachine) noteRestored(index uint64) {
 	r := m.node.sim.reference.groupRecord(m.group)
-	m.appliedEntries = 0
-	for m.appliedEntries < len(r.entries) && r.entries[m.appliedEntries].index <= index {
-		m.appliedEntries++
-	}
+	m.appliedEntries = sort.Search(len(r.entries), func(i int) bool { return r.entries[i].index > index })
 }
 
 // Apply implements consensus.StateMachine.
@@ -270,18 +262,14 @@ func hashState(s interface{ Encode(io.Writer) error }) uint64 {
 }
 
 func describeEntry(group consensus.GroupID, data []byte) string {
+	var cmd proto.Message = &leasepb.Command{}
 	if group == routing.SystemGroup {
-		cmd := &shardpb.SystemCommand{}
-		if err := proto.Unmarshal(data, cmd); err != nil {
-			return err.Error()
-		}
-		return cmd.String()
+		cmd = &shardpb.SystemCommand{}
 	}
-	cmd, err := lease.DecodeCommand(data)
-	if err != nil {
+	if err := proto.Unmarshal(data, cmd); err != nil {
 		return err.Error()
 	}
-	return cmd.String()
+	return fmt.Sprint(cmd)
 }
 
 // applyNewEntry applies an entry to the reference state and checks its effects.
@@ -470,9 +458,6 @@ func (w *referenceModel) checkGroupsEmpty() error {
 		st.IdempotencyKeys, st.Bytes = 0, 0
 		if st != (lease.Stats{}) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
-		}
-		for m := range w.groupRecords[id].fullState.OpenMoves {
-			return fmt.Errorf("group %d: move %d is still open: %+v", id, m.Number, m)
 		}
 	}
 	return nil

@@ -51,11 +51,6 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 	switch op := cmd.Op.(type) {
 	case *shardpb.SystemCommand_OpenMove:
 		step = protocolStep{name: "open move", move: e.Index}
-		for _, m := range w.topology.ActiveMoves {
-			if m.Number == e.Index {
-				w.followedMoves[e.Index] = &followedMove{move: m}
-			}
-		}
 		s.eventCounts["moves opened"]++
 	case *shardpb.SystemCommand_EndMove:
 		number := op.EndMove.Number
@@ -76,11 +71,6 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 		default:
 			step.name = "cancel move"
 			s.eventCounts["moves cancelled"]++
-		}
-		for _, m := range w.topology.ActiveMoves {
-			if m.Number == number {
-				c.move = m
-			}
 		}
 	case *shardpb.SystemCommand_AddGroups:
 		s.eventCounts["groups added"] += len(op.AddGroups.Groups)
@@ -129,6 +119,11 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 		}
 	}
 	r.stepsByIndex[e.Index] = step
+	for _, m := range w.topology.ActiveMoves {
+		if m.Number == step.move {
+			recordOf(w.followedMoves, m.Number).move = m
+		}
+	}
 	if before != nil && w.topology.RingEpoch < before.RingEpoch {
 		s.reportViolation("the epoch goes back from %d to %d", before.RingEpoch, w.topology.RingEpoch)
 	}
@@ -168,8 +163,8 @@ func (w *referenceModel) stateOwningHash(hash uint64) *lease.State {
 
 // activeStateOf returns the state of the group that owns a hash, nil if none does.
 func (w *referenceModel) activeStateOf(hash uint64) *lease.State {
-	for id, r := range w.groupRecords {
-		if id != routing.SystemGroup && r.fullState.OwnsHash(hash) {
+	for _, r := range w.groupRecords {
+		if r.fullState.OwnsHash(hash) {
 			return r.fullState
 		}
 	}
@@ -286,9 +281,6 @@ func (w *referenceModel) checkHashOwnership() {
 	var parts []part
 	waiting := false // a new group has not taken its initial ranges yet
 	for id, r := range w.groupRecords {
-		if id == routing.SystemGroup {
-			continue
-		}
 		for _, x := range r.fullState.ActiveRanges() {
 			parts = append(parts, part{x, id})
 		}
@@ -399,14 +391,7 @@ func (s *Sim) checkRangeOwnership() error {
 		}
 	}
 	for id, r := range s.reference.groupRecords {
-		if id == routing.SystemGroup {
-			continue
-		}
-		var ranges []*leasepb.HashRange
-		for _, x := range r.fullState.ActiveRanges() {
-			ranges = append(ranges, &leasepb.HashRange{First: x.First, Last: x.Last})
-		}
-		if !slices.EqualFunc(ranges, t.Ring.GroupRanges(id), func(a, b *leasepb.HashRange) bool { return a.First == b.First && a.Last == b.Last }) {
+		if !slices.EqualFunc(r.fullState.ActiveRanges(), t.Ring.GroupRanges(id), func(a lease.HashRange, b *leasepb.HashRange) bool { return a.First == b.First && a.Last == b.Last }) {
 			return fmt.Errorf("group %d owns other hashes than the ring assigns to it", id)
 		}
 	}

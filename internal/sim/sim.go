@@ -269,9 +269,9 @@ func (s *Sim) randomChance(p float64) bool { return s.rng.Float64() < p }
 // traceEvent adds an event to the hash of the run, and to the trace if there is one. text
 // is called only for the trace.
 func (s *Sim) traceEvent(n *simulatedNode, eventName string, a, b uint64, text func() string) {
-	id := uint64(0)
+	id, nodeName := uint64(0), "world"
 	if n != nil {
-		id = uint64(n.id)
+		id, nodeName = uint64(n.id), n.name
 	}
 	var buf [32]byte
 	binary.LittleEndian.PutUint64(buf[:], uint64(s.now))
@@ -282,10 +282,6 @@ func (s *Sim) traceEvent(n *simulatedNode, eventName string, a, b uint64, text f
 	s.historyDigest.WriteString(eventName)
 	if s.cfg.TraceWriter == nil {
 		return
-	}
-	nodeName := "world"
-	if n != nil {
-		nodeName = n.name
 	}
 	detail := ""
 	if text != nil {

@@ -116,7 +116,8 @@ func (s *Sim) nodeToHit(a *stepFault, n *simulatedNode, at protocolStep) *simula
 
 // endSomeLeases revokes about half of all leases.
 func (s *Sim) endSomeLeases() {
-	for id, l := range s.sortedLeases() {
+	for _, id := range s.sortedLeases() {
+		l := s.reference.leaseLifetime(id)
 		if l.endedAt == 0 && s.randomChance(0.5) {
 			if n := s.randomNode(); n.isServing() && !n.load.isPaused {
 				s.world.History.RecordOperation(history.Operation{Client: -1, CalledAt: int64(s.now), ReturnedAt: history.NeverReturned, Kind: history.KindRevoke, Outcome: history.OutcomeUnknown, Lease: id.String()})
@@ -157,10 +158,7 @@ func (s *Sim) proposeDuplicate(group consensus.GroupID, data []byte, probability
 // record. It skips an intent if the home of its transaction is frozen.
 func (w *referenceModel) intentsOfEndedTransactions() map[string]bool {
 	found := make(map[string]bool)
-	for id, r := range w.groupRecords {
-		if id == routing.SystemGroup {
-			continue
-		}
+	for _, r := range w.groupRecords {
 		for x := range r.fullState.Intents {
 			home := w.activeStateOf(x.Transaction.HomeHash)
 			if home == nil {
