@@ -43,3 +43,15 @@ func TestR27NumbersNeedTheirFormat(t *testing.T) {
 		t.Errorf("%v, and %d records", r, s.keyRecords.Len())
 	}
 }
+
+// A release makes room in a full group at once, and not when its process has heard the answer.
+func TestR27ReleasedLocksDoNotFillTheGroup(t *testing.T) {
+	s, id := New(), numberedLease(1)
+	s.Apply(1, 1, ownAll())
+	s.Apply(2, 1, createCommand(id))
+	s.Apply(3, 1, acquireCommand(id, "x", 0))
+	end := &leasepb.Command{Request: &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}
+	if r := s.Apply(4, 1, end).Result; len(r.Released) != 1 || s.Stats().Bytes != keyRecordBytes {
+		t.Errorf("%v, and %d bytes are left", r, s.Stats().Bytes)
+	}
+}

@@ -65,6 +65,9 @@ func (t *transaction) sizeBytes() int64 {
 }
 
 func (k *keyRecord) sizeBytes() int64 {
+	if k.isNumbered() {
+		return keyRecordBytes // its locks count while they are held: a release must make room at once
+	}
 	return keyRecordBytes + lockEntryBytes*int64(len(k.lockEntries))
 }
 
