@@ -96,6 +96,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 			l.blockingLocks = d.blockingLocks
 		}
 	}
+	l.waiting.takeOwnResult(o)
 	l.waiting.answerRequests(now, proposed, o.AttemptResults)
 	l.completeResult(now, o.Result)
 	l.now = now

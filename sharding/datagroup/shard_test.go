@@ -949,3 +949,22 @@ func TestAttemptsThatWereAnsweredAreForgotten(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A request that raises the limit joins the queue behind an earlier one, and its own entry grants both.
+func TestRequestThatItsOwnEntryGrantsFromTheQueue(t *testing.T) {
+	r := newRig(t)
+	permit := func(n int, limit int64) *reply {
+		cmd := r.acquire(n, "l", time.Hour, time.Minute)
+		l := cmd.GetAcquire().Locks[0]
+		l.Mode, l.Limit, l.Resize = leasepb.Mode_MODE_PERMIT, limit, true
+		return r.do(cmd)
+	}
+	for i, rep := range []*reply{permit(1, 1), permit(2, 1), permit(3, 3)} {
+		if len(rep.result.GetGrants()) != 1 {
+			t.Errorf("request %d got %+v", i+1, rep)
+		}
+	}
+	if err := r.s.CheckIdle(); err != nil {
+		t.Error(err)
+	}
+}

@@ -115,6 +115,17 @@ func (q *waitingRequests) enqueueRequest(now time.Duration, o *lease.Outcome) *p
 	return w
 }
 
+// takeOwnResult gives a command its final result if its entry has queued it and ended its wait too, as
+// after a resize. No later entry would answer it.
+func (q *waitingRequests) takeOwnResult(o *lease.Outcome) {
+	own := lease.AttemptID{Boot: o.Result.Attempt.GetBoot(), Number: o.Result.Attempt.GetId()}
+	i := slices.IndexFunc(o.AttemptResults, func(a lease.AttemptResult) bool { return a.Attempt == own })
+	if i >= 0 && o.Result.Code == leasepb.Code_QUEUED && q.queuedRequests[own] == nil {
+		o.Result = o.AttemptResults[i].Result()
+		o.AttemptResults = slices.Delete(o.AttemptResults, i, i+1)
+	}
+}
+
 // answerRequests answers the attempts that ended with this entry.
 func (q *waitingRequests) answerRequests(now, proposed time.Duration, answers []lease.AttemptResult) {
 	for i := range answers {
