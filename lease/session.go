@@ -2,6 +2,7 @@ package lease
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -65,6 +66,8 @@ type keyRecord struct {
 	// isUnfinished is set if a release needs more entries than it has had. A repeat
 	// continues it.
 	isUnfinished bool
+	// lastToken is the greatest token that an unfinished forced release takes away, else 0.
+	lastToken uint64
 	// remoteNamespaces are the namespaces of other groups in which a release of all locks
 	// continues.
 	remoteNamespaces []string
@@ -325,6 +328,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		} else {
 			k.lockEntries = slices.Clone(s.scratch.releasedEntries)
 		}
+		s.noteLastToken(k, result)
 		s.rememberKey(k)
 		if k.isUnfinished {
 			result.Released = nil // the last answer lists all of them
@@ -338,6 +342,9 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 // resumeCommand continues a release for which earlier entries had no budget left. The
 // last answer lists all released locks.
 func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
+	if force, ok := op.(forceRelease); ok && k.lastToken != 0 {
+		op = forceRelease{RemainingCommand(s.scratch.command, &leasepb.Result{LastToken: cmp.Or(force.LastToken, k.lastToken)}).GetForceRelease()}
+	}
 	result := op.apply(s)
 	next := *k
 	next.isUnfinished = false
@@ -349,11 +356,19 @@ func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
 	default:
 		return result // the release cannot continue yet
 	}
+	s.noteLastToken(&next, result)
 	s.setKeyRecord(&next)
 	if next.isUnfinished {
 		return &leasepb.Result{More: true, LastToken: result.LastToken, UnnotedLosses: result.UnnotedLosses, NotedToken: result.NotedToken}
 	}
 	return s.replayResult(&next)
+}
+
+// noteLastToken keeps the repeat of a forced release that has begun from taking later grants too.
+func (s *State) noteLastToken(k *keyRecord, part *leasepb.Result) {
+	if len(k.lockEntries) > 0 && s.format >= SessionFormat {
+		k.lastToken = part.LastToken
+	}
 }
 
 // rememberKey stores the key of a request that has ended, and starts its timer.

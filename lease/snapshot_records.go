@@ -379,8 +379,11 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.homeHash)
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.lease[:])
-	isNumbered := k.isNumbered()
-	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated)
+	isNumbered, hasLastToken := k.isNumbered(), k.lastToken != 0
+	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken)
+	if hasLastToken {
+		codeNumber(c, &k.lastToken)
+	}
 	if isNumbered {
 		codeNumber(c, &k.sendCount)
 		codeNumber(c, &k.waitMillis)
