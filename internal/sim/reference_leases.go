@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"lockd/consensus"
 	"lockd/lease"
+	"lockd/sharding/routing"
 )
 
 type leaseLifetime struct {
@@ -19,14 +21,15 @@ type leaseLifetime struct {
 	promisedUntil time.Duration
 	// checkpoint is the time that the next leader gives the lease from its election on, if the
 	// log has a checkpoint; 0: there is none.
-	checkpoint      time.Duration
-	lockDelay       time.Duration // after its TTL
-	endedByForce    bool
-	forcedDelay     time.Duration // the lock-delay then
-	endedAt         time.Duration // 0: not yet
-	endedByTTL      bool
-	lastKeepaliveAt time.Duration // to any node
-	lastJoinedAt    time.Duration // when a request last asked for a lock that the lease held or waited for
+	checkpoint       time.Duration
+	lockDelay        time.Duration // after its TTL
+	endedByForce     bool
+	forcedDelay      time.Duration // the lock-delay then
+	endedAt          time.Duration // 0: not yet
+	endedByTTL       bool
+	isExpireProposed bool
+	lastKeepaliveAt  time.Duration // to any node
+	lastJoinedAt     time.Duration // when a request last asked for a lock that the lease held or waited for
 	// stoppedWaitingAt is as in trackedAcquire.
 	stoppedWaitingAt time.Duration
 }
@@ -66,6 +69,9 @@ func (w *referenceModel) noteTimerChange(r *groupRecord, c *lease.TimerChange) {
 		l.checkpoint = 0
 		return // an Expire can be behind this entry; only the answer to a client counts
 	}
+	if w.appliedCommand.GetThaw() != nil && l.isExpireProposed {
+		return // an Expire from before the Freeze can be behind this entry
+	}
 	if c.Remaining > 0 {
 		return // the lease has moved with its checkpoint
 	}
@@ -75,6 +81,19 @@ func (w *referenceModel) noteTimerChange(r *groupRecord, c *lease.TimerChange) {
 
 func (w *referenceModel) leaseLifetime(id lease.ID) *leaseLifetime {
 	return recordOf(w.leaseLifetimes, id)
+}
+
+// CollectProposals implements consensus.StateMachine.
+func (m *checkedMachine) CollectProposals(now, resumed time.Duration) ([]consensus.Proposal, time.Duration) {
+	proposals, wake := m.StateMachine.CollectProposals(now, resumed)
+	for _, p := range proposals {
+		if cmd, err := lease.DecodeCommand(p.Data); err == nil && m.group != routing.SystemGroup {
+			for _, id := range cmd.GetExpire().GetLeases() {
+				m.node.sim.reference.leaseLifetime(lease.ID(id)).isExpireProposed = true
+			}
+		}
+	}
+	return proposals, wake
 }
 
 // maxClockRate is the greatest rate of a node's clock, compared with true time.
