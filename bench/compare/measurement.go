@@ -42,6 +42,7 @@ func (m measurement) String() string { return m.workload + "/" + strconv.Itoa(m.
 func measurements() []measurement {
 	return []measurement{
 		newMeasurement("pair", 256),
+		newMeasurement("pair-oneshot", 256),
 		newMeasurement("keepalive", 256),
 		newMeasurement("contend", 16),
 		// Measurements that performanceGoals compares follow each other, so that the
