@@ -79,7 +79,7 @@ func (f *lockHistory) addGrantSteps(g *knownGrant, previous int64) {
 	}
 	f.covered["ends"]++
 	ops := g.holdEnd.explainedBy
-	if len(ops) > 0 && ops[0].Kind == KindForceRelease && f.endsHold(&ops[0], g) == didHappen {
+	if len(ops) > 0 && ops[0].Kind == KindForceRelease && !ops[0].Answer.IsInParts && f.endsHold(&ops[0], g) == didHappen {
 		return // addForceRelease adds one step for all ended holds
 	}
 	if len(ops) == 0 { // the lease expired
@@ -97,7 +97,9 @@ func (f *lockHistory) addForceRelease(op Operation) {
 			ret = min(ret, g.holdEnd.latestAt)
 		}
 	}
-	f.addStep(endStep(tokens, op.Token == 0), f.earliestCall(op), ret, op)
+	if !op.Answer.IsInParts {
+		f.addStep(endStep(tokens, op.Token == 0), f.earliestCall(op), ret, op)
+	}
 }
 
 func (f *lockHistory) addVerify(op Operation) {

@@ -126,10 +126,12 @@ type RequestedMode struct {
 
 // Answer is the part of an answer that shows locks.
 type Answer struct {
-	Holders     []Holder     `json:"holders,omitempty"`
-	LastToken   int64        `json:"last_token,omitempty"`
-	IsValid     bool         `json:"valid,omitempty"`
-	EndedHolds  []HoldRef    `json:"ended,omitempty"`
+	Holders    []Holder  `json:"holders,omitempty"`
+	LastToken  int64     `json:"last_token,omitempty"`
+	IsValid    bool      `json:"valid,omitempty"`
+	EndedHolds []HoldRef `json:"ended,omitempty"`
+	// IsInParts is set for a forced release that needed several entries: its holds end one by one.
+	IsInParts   bool         `json:"in_parts,omitempty"`
 	ListedLocks []ListedLock `json:"listed,omitempty"`
 }
 

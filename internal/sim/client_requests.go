@@ -38,6 +38,9 @@ func (c *simulatedClient) Send(r *users.Request) {
 		if o.kind == history.OutcomeDone {
 			r.Outcome = history.OutcomeReleased
 		}
+	case op.Kind == history.KindForceRelease:
+		l := s.reference.lockHistories[lockName{op.Namespace, op.Lock}]
+		op.Answer.IsInParts = l != nil && l.partlyForcedAt >= called
 	case op.Kind == history.KindRevoke && o.kind == history.OutcomeDone:
 		for name, l := range s.reference.lockHistories {
 			if _, holds := l.holders[id]; holds {

@@ -38,10 +38,11 @@ func (w *referenceModel) noteStoppedWait(id lease.ID, owner string) {
 
 // lockHistory follows one lock by its events alone.
 type lockHistory struct {
-	lastToken  uint64
-	lockDelays []lockDelay // may be over
-	holders    map[lease.ID]*lockHolder
-	queue      []queueEntry
+	partlyForcedAt time.Duration // when an entry last had budget for only some holders of a forced release
+	lastToken      uint64
+	lockDelays     []lockDelay // may be over
+	holders        map[lease.ID]*lockHolder
+	queue          []queueEntry
 }
 
 type lockHolder struct {

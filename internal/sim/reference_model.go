@@ -330,6 +330,9 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	for i := range o.Events {
 		w.checkEvent(r, &o.Events[i])
 	}
+	if f := cmd.GetForceRelease(); f != nil && o.Result.More && slices.ContainsFunc(o.Events, func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_FORCED }) {
+		w.lockHistories[lockName{f.Lock.Namespace, f.Lock.Lock}].partlyForcedAt = w.sim.now
+	}
 	w.frozenByEntry = nil
 	for i := range o.Timers {
 		w.noteTimerChange(r, &o.Timers[i])
