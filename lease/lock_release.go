@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"cmp"
 	"slices"
 
 	"lockd/lease/leasepb"
@@ -261,14 +260,16 @@ func (cmd forceRelease) apply(s *State) *leasepb.Result {
 			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
 		}
 	}
+	if unnoted := s.unnotedLosses(cmd.ForceRelease); len(unnoted) > 0 {
+		// This entry releases no lock, so it sets no LastToken: the release takes effect later, and
+		// also for the holders that come until then (S6).
+		entries := s.scratch.releasedEntries
+		s.scratch.releasedEntries = entries[:0]
+		return &leasepb.Result{More: true, LastToken: cmd.LastToken, UnnotedLosses: unnoted, NotedToken: entries[len(entries)-1].token}
+	}
 	last := cmd.LastToken
 	if more && last == 0 {
 		last = holders.lastEntry().token
-	}
-	if unnoted := s.unnotedLosses(cmd.ForceRelease); len(unnoted) > 0 {
-		entries := s.scratch.releasedEntries
-		s.scratch.releasedEntries = entries[:0]
-		return &leasepb.Result{More: true, LastToken: cmp.Or(last, holders.lastEntry().token), UnnotedLosses: unnoted, NotedToken: entries[len(entries)-1].token}
 	}
 	how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
 	for _, p := range s.scratch.releasedEntries {

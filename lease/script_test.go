@@ -331,6 +331,9 @@ func (s *script) result(r *leasepb.Result) string {
 	if r.More {
 		text += " more"
 	}
+	if r.LastToken != 0 {
+		text += fmt.Sprintf(" last=%d", r.LastToken)
+	}
 	for _, l := range r.UnnotedLosses {
 		text += fmt.Sprintf(" unnoted=%s/%s %s:%d", l.Lock.Namespace, l.Lock.Lock, s.names[IDFromBytes(l.Lease)], l.Token)
 	}

@@ -230,8 +230,16 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 	}}
 	again := lease.RemainingCommand(cmd, part)
 	again.Term = l.term
+	if len(part.UnnotedLosses) > 0 && part.LastToken == 0 {
+		// A forced release begins again for each new holder with a remote lease. The time limit of
+		// the request bounds the rounds.
+		d.OnAbandon = func() {
+			d.Settle(nil, routing.ErrLeaderChanged)
+			rest.Abandon()
+		}
+	}
 	l.noteLosses(part.UnnotedLosses, func(err error) {
-		if err != nil {
+		if err != nil || d.IsSettled {
 			d.Settle(nil, err)
 			return
 		}

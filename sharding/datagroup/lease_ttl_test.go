@@ -193,6 +193,37 @@ func TestForcedReleaseIsNotedByTheHomeGroup(t *testing.T) {
 	h.expect("empty")
 }
 
+// S6: a forced release takes effect in the entry that releases, also for the holders that have come
+// while home groups were told. It ends when its sender gives up.
+func TestForcedReleaseTakesHoldersThatComeMeanwhile(t *testing.T) {
+	for _, givesUp := range []bool{false, true} {
+		h := newHomeRig(t)
+		share := func(n byte) {
+			cmd := h.preparing(n, 5, "x", 0, false)
+			cmd.GetPrepare().Acquire.Locks[0].Mode = leasepb.Mode_MODE_SHARED
+			h.finish(n, 5, "x", h.do(cmd).result.Grants[0].Token)
+		}
+		share(1)
+		forced, giveUp := h.serve(&leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}}}})
+		h.pass(0)
+		first := h.expect("lost locks")[0]
+		share(2)
+		h.answer(first, &leasepb.Result{})
+		second := h.expect("lost locks")[0]
+		if givesUp {
+			share(3)
+			giveUp()
+		}
+		h.answer(second, &leasepb.Result{})
+		if givesUp {
+			h.expect() // no third round
+		}
+		if held := h.view("x").HoldersCount; givesUp && held != 3 || !givesUp && (held != 0 || len(forced.result.GetReleased()) != 2) {
+			t.Errorf("the sender gives up: %v; %d holders are left, the answer is %+v", givesUp, held, forced)
+		}
+	}
+}
+
 // A request whose leader stops leading is answered, whatever it waits for: its sender asks the
 // next leader.
 func TestEndOfLeadershipAnswersEveryRequest(t *testing.T) {

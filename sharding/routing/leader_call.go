@@ -57,19 +57,20 @@ func (c *ReplicaCall) Applied(value any, err error) {
 func (c *ReplicaCall) Cancel(linkLost bool, undelivered func(r *leasepb.Result, isAbandoned bool)) {
 	c.Replica.PostTask(func(time.Duration) {
 		c.undelivered = undelivered
-		if linkLost {
-			c.isLinkLost = true
-		} else {
-			c.isAbandoned = true
-		}
-		switch {
-		case c.pending == nil:
-		case linkLost:
+		if !linkLost {
+			c.Abandon()
+		} else if c.isLinkLost = true; c.pending != nil {
 			c.pending.LoseLink()
-		default:
-			c.pending.Abandon()
 		}
 	})
+}
+
+// Abandon tells that the answer is not needed any more. Unlike Cancel, it must be called on the
+// group's goroutine.
+func (c *ReplicaCall) Abandon() {
+	if c.isAbandoned = true; c.pending != nil {
+		c.pending.Abandon()
+	}
 }
 
 // Call sends the question of a leader request to its target. Its funcs are made once, so
