@@ -29,6 +29,7 @@ type postponedTransfer struct {
 // campaignState decides, besides the log, whether a replica may campaign.
 type campaignState struct {
 	postponedTransfer postponedTransfer
+	lostLeader        lostLeader
 	tickedCommits     tickedCommits
 	// Format 4: v0.2.0 deleted replicas and started them again under the same id. tombstone is the
 	// end of the deleted log. A candidate with a worse log gets no vote here, not even this replica.
@@ -95,8 +96,54 @@ func (r *Replica) postponeTransfer(now time.Duration, m *raftpb.Message) bool {
 	return true
 }
 
+// lostLeader is the campaign that a follower has planned because its leader has disconnected.
+type lostLeader struct {
+	term           uint64
+	disconnectedAt time.Duration
+	campaignAt     time.Duration // 0: none is planned
+}
+
+// PeerDisconnected is called when the connections from a node's process have closed, which happens
+// at once when the process is killed. If that node leads, its followers do not wait for an election
+// timeout. They campaign one after the other, a heartbeat apart, so that they do not split the votes.
+// If the leader is alive after all, the other replicas have heard from it and refuse their votes, and
+// its next heartbeat ends the election.
+//
+// Connections also close after a silence. A leader that was silent before is left to the
+// normal election timeout.
+func (r *Replica) PeerDisconnected(now time.Duration, node NodeID) {
+	delete(r.contacts.caughtUpAt, r.raftIDOf(node))
+	st := r.rawNode.BasicStatus()
+	if r.leadership.leadingTerm != 0 && st.LeadTransferee == r.raftIDOf(node) {
+		r.rawNode.TransferLeader(r.id) // ends the transfer, so that proposals are accepted again
+	}
+	if NodeOf(st.Lead) != node || now-r.contacts.last > 2*r.config.Heartbeat || !r.isVoter() {
+		return
+	}
+	for range r.electionTicks() {
+		r.rawNode.TickQuiesced() // raft gives no vote within an election timeout after it heard from a leader
+	}
+	// The order differs between groups, so that one node does not take over all of them. The first
+	// follower waits a moment, in which the others notice the closed connections too.
+	others := slices.DeleteFunc(slices.Clone(r.members.voters), func(n NodeID) bool { return n == node })
+	rank := (uint64(slices.Index(others, NodeOf(r.id))) + uint64(r.group)) % uint64(len(others))
+	delay := r.config.Heartbeat/10 + time.Duration(rank)*r.config.Heartbeat
+	r.campaign.lostLeader = lostLeader{term: st.Term, disconnectedAt: now, campaignAt: now + delay}
+}
+
+// isLeaderStillLost reports once that the planned campaign is due, unless a leader or a candidate
+// was heard from since the disconnection.
+func (r *Replica) isLeaderStillLost(now time.Duration) bool {
+	lost := r.campaign.lostLeader
+	if lost.campaignAt == 0 || now < lost.campaignAt {
+		return false
+	}
+	r.campaign.lostLeader = lostLeader{}
+	return r.contacts.last <= lost.disconnectedAt && r.rawNode.BasicStatus().Term == lost.term
+}
+
 // startEarlyElection starts an election that does not have to wait for an election
-// timeout: that of the only voter, and that of a postponed transfer.
+// timeout: that of the only voter, that after a lost leader, and that of a postponed transfer.
 func (r *Replica) startEarlyElection(now time.Duration) {
 	if r.campaign.postponedTransfer.expiresAt != 0 && now >= r.campaign.postponedTransfer.expiresAt {
 		r.campaign.postponedTransfer = postponedTransfer{}
@@ -104,8 +151,8 @@ func (r *Replica) startEarlyElection(now time.Duration) {
 	lone := len(r.members.voters) == 1 && r.isVoter() && r.rawNode.BasicStatus().Lead == raft.None
 	var err error
 	switch {
-	case lone && r.mayCampaign():
-		err = r.rawNode.Campaign() // no other node can win or object
+	case (r.isLeaderStillLost(now) || lone) && r.mayCampaign():
+		err = r.rawNode.Campaign()
 	case r.campaign.postponedTransfer.expiresAt != 0 && r.mayTakeOver(&r.campaign.postponedTransfer.timeoutNow):
 		err = r.stepMessage(&r.campaign.postponedTransfer.timeoutNow)
 	default:

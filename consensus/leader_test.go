@@ -79,32 +79,34 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// The leader's process has ended, and its connections have closed. Often another node
-// leads before the election timeout. Not always: both others may campaign at the same
-// time, and then neither wins.
+// The leader's process has ended, and its connections have closed. Another node leads at once, or a
+// heartbeat later if the first candidate lacks an entry.
 func TestFollowersNoticeAStoppedLeader(t *testing.T) {
-	const rounds = 20
-	sooner := 0
-	for range rounds {
+	fastest := time.Hour
+	for _, behind := range []NodeID{2, 3} {
 		n := newTestNet(t, 3)
 		n.elect(1)
 		n.tick()
 		n.deliver()
+		n.drop = isolate(behind)
+		n.mustPropose(1, "a")
 		n.drop = isolate(1)
 		for _, id := range []NodeID{2, 3} {
 			n.turn(id, func(r *Replica) { r.PeerDisconnected(n.now, 1) })
 		}
-		for range testElection - 1 {
+		began := n.now
+		for n.nodes[2].sm.leads == 0 && n.nodes[3].sm.leads == 0 {
+			if n.now += testTick / 10; n.now > began+2*testTick {
+				t.Fatalf("no node leads after two heartbeats, if node %d is behind", behind)
+			}
+			n.turn(2, nil)
+			n.turn(3, nil)
 			n.deliver()
-			n.tick(2, 3)
 		}
-		n.deliver()
-		if n.nodes[2].sm.leads != 0 || n.nodes[3].sm.leads != 0 {
-			sooner++
-		}
+		fastest = min(fastest, n.now-began)
 	}
-	if sooner < rounds/4 {
-		t.Errorf("in %d of %d rounds a node took over soon", sooner, rounds)
+	if fastest > testTick/5 {
+		t.Errorf("the first candidate leads after %v", fastest)
 	}
 }
 

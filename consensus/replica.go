@@ -379,27 +379,6 @@ func (r *Replica) handleDurableWrites(seq uint64) {
 // methods for ReplicaInbox.PostedTasks, it is called during a turn.
 func (r *Replica) ReportUnreachable(node NodeID) { r.rawNode.ReportUnreachable(r.raftIDOf(node)) }
 
-// PeerDisconnected is called when the connections from a node's process have closed,
-// which happens at once when the process is killed. If that node leads, this follower
-// does not wait, but runs the ticks of an election timeout. If the leader is alive after
-// all, the other replicas have heard from it and refuse their votes, and its next
-// heartbeat ends the election.
-//
-// Connections also close after a silence. A leader that was silent before is left to the
-// normal election timeout.
-func (r *Replica) PeerDisconnected(now time.Duration, node NodeID) {
-	delete(r.contacts.caughtUpAt, r.raftIDOf(node))
-	if r.leadership.leadingTerm != 0 && r.rawNode.BasicStatus().LeadTransferee == r.raftIDOf(node) {
-		r.rawNode.TransferLeader(r.id) // ends the transfer, so that proposals are accepted again
-	}
-	if NodeOf(r.rawNode.BasicStatus().Lead) != node || now-r.contacts.last > 2*r.config.Heartbeat {
-		return
-	}
-	for range r.electionTicks() {
-		r.handleTick(now)
-	}
-}
-
 // ReportSnapshot reports whether a replica has received a snapshot. It must be called for
 // every MsgSnap (R21).
 func (r *Replica) ReportSnapshot(to ReplicaID, ok bool) {
@@ -444,6 +423,7 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)
 	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.delayedCommits.sendDueAt)
+	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.campaign.lostLeader.campaignAt)
 	r.turn.actions.HasMoreWork = r.ready.held == nil && r.rawNode.HasReady() || r.applicableCount() > 0
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
