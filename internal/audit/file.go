@@ -4,67 +4,24 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"sync"
 )
 
-// syncedFile is a file of lines, each of which is on disk when appendLine returns. If another
-// program has moved or deleted the file, the next line begins a new one.
-type syncedFile struct {
-	path string
-
-	mu   sync.Mutex
-	file *os.File // nil: not opened yet, or closed after an error
-}
-
-// check returns an error if the file cannot be opened or synced.
-func (f *syncedFile) check() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if err := f.openCurrent(); err != nil {
-		return err
-	}
-	return f.file.Sync()
-}
-
-func (f *syncedFile) appendLine(line []byte) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if err := f.openCurrent(); err != nil {
-		return err
-	}
-	_, err := f.file.Write(line)
-	if err == nil {
-		err = f.file.Sync()
-	}
-	if err != nil {
-		f.file.Close() // openCurrent looks for the part of the line that was written
-		f.file = nil
-	}
-	return err
-}
-
-// openCurrent opens the file at path, unless it is open already.
-func (f *syncedFile) openCurrent() error {
-	if f.file != nil {
-		opened, err := f.file.Stat()
-		if err != nil {
-			return err
-		}
-		if present, err := os.Stat(f.path); err == nil && os.SameFile(opened, present) {
-			return nil
-		}
-		f.file.Close() // all its lines are on disk
-		f.file = nil
-	}
-	file, err := os.OpenFile(f.path, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
+// appendLine returns when a line is on disk. It opens the file for each line, so a new file begins
+// if another program has moved or deleted the last one. Without a line, it only checks that the
+// file can be opened and synced. Calls for one file must not overlap.
+func appendLine(path string, line []byte) error {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
+	defer file.Close() // Sync reports the errors of the write
 	if err := prepareFile(file); err != nil {
-		return errors.Join(err, file.Close())
+		return err
 	}
-	f.file = file
-	return nil
+	if _, err := file.Write(line); err != nil {
+		return err
+	}
+	return file.Sync()
 }
 
 // prepareFile makes an opened file private and its name durable, and ends a line that was cut
@@ -95,15 +52,4 @@ func prepareFile(file *os.File) error {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
-}
-
-func (f *syncedFile) close() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.file == nil {
-		return nil
-	}
-	err := f.file.Close()
-	f.file = nil
-	return err
 }

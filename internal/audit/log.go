@@ -64,9 +64,9 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 type Log struct {
 	logger   zerolog.Logger
 	node     string
-	file     *syncedFile   // nil: all lines go to logger
+	path     string        // of the file; "": all lines go to logger
 	maxDelay time.Duration // of a line
-	writing  chan struct{} // has a value while a line is written to file
+	writing  chan struct{} // has a value while a line is written to the file
 	refusals refusalCounter
 	stop     chan struct{}
 	reporter sync.WaitGroup
@@ -83,8 +83,8 @@ func New(logger zerolog.Logger) *Log { return &Log{logger: logger} }
 // error, so that a node can start: Begin then fails until the disk has space again. Outcomes
 // that cannot be written to the file go to the logger.
 func Open(path, node string, logger zerolog.Logger) (*Log, error) {
-	l := &Log{logger: logger, node: node, file: &syncedFile{path: path}, maxDelay: maxLineDelay, writing: make(chan struct{}, 1), stop: make(chan struct{})}
-	if err := l.file.check(); err != nil && !errors.Is(err, syscall.ENOSPC) {
+	l := &Log{logger: logger, node: node, path: path, maxDelay: maxLineDelay, writing: make(chan struct{}, 1), stop: make(chan struct{})}
+	if err := appendLine(path, nil); err != nil && !errors.Is(err, syscall.ENOSPC) {
 		return nil, err
 	}
 	l.reporter.Go(l.reportRefusals)
@@ -93,7 +93,7 @@ func Open(path, node string, logger zerolog.Logger) (*Log, error) {
 
 // Begin records that a request is about to be carried out. After an error, it must not be.
 func (l *Log) Begin(e *Entry) error {
-	if l == nil || l.file == nil {
+	if l == nil || l.path == "" {
 		return nil
 	}
 	return l.writeToFile(e)
@@ -104,7 +104,7 @@ func (l *Log) End(e *Entry) {
 	if l == nil {
 		return
 	}
-	if l.file != nil {
+	if l.path != "" {
 		err := l.writeToFile(e)
 		if err == nil {
 			return
@@ -127,7 +127,7 @@ func (l *Log) writeToFile(e *Entry) error {
 	}
 	written := make(chan error, 1)
 	go func() {
-		written <- l.file.appendLine(line.Bytes())
+		written <- appendLine(l.path, line.Bytes())
 		<-l.writing
 	}()
 	select {
@@ -146,7 +146,7 @@ var errSlowDisk = errors.New("audit log: its disk takes too long for a line")
 // CountRefusal counts a refused request. The next line about its caller has the number of
 // refusals, and the other fields of the last one. Without a file, refusals are not recorded.
 func (l *Log) CountRefusal(e Entry) {
-	if l != nil && l.file != nil {
+	if l != nil && l.path != "" {
 		l.refusals.count(e)
 	}
 }
@@ -166,15 +166,17 @@ func (l *Log) reportRefusals() {
 	}
 }
 
-// Close writes the last refusals and closes the file. It may be called once. If the disk
-// hangs, so does Close.
+// Close writes the last refusals and waits for a line that is being written. It may be called
+// once. If the disk hangs, so does Close.
 func (l *Log) Close() error {
-	if l == nil || l.file == nil {
+	if l == nil || l.path == "" {
 		return nil
 	}
 	close(l.stop)
 	l.reporter.Wait()
-	return l.file.close()
+	l.writing <- struct{}{}
+	<-l.writing
+	return nil
 }
 
 const (

@@ -206,9 +206,9 @@ func TestCallersAreLimited(t *testing.T) {
 func TestRefusalsDoNotWaitForTheDisk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.json")
 	l := openTestLog(t, path)
-	l.file.mu.Lock()
+	l.writing <- struct{}{}
 	l.CountRefusal(Entry{Caller: "ci", Action: "request"})
-	l.file.mu.Unlock()
+	<-l.writing
 	l.close()
 	wantLines(t, path, "count", 1.0)
 }
