@@ -7,38 +7,28 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// sampledMetric is a metric that is read from a sample of type S.
-type sampledMetric[S any] struct {
-	desc      *prometheus.Desc
-	kind      prometheus.ValueType
-	appliesTo func(*S) bool // nil: all samples have the metric
-	value     func(*S) float64
-}
+// scrapeCollector reads its metrics at each scrape.
+type scrapeCollector func(out chan<- prometheus.Metric)
 
-// sampledCollector gets its samples from source at each scrape.
-type sampledCollector[S any] struct {
-	source     func() []S
-	labelValue func(*S) string // value of the only label, which distinguishes the samples
-	metrics    []sampledMetric[S]
-}
-
-// Describe implements prometheus.Collector.
-func (c *sampledCollector[S]) Describe(descs chan<- *prometheus.Desc) {
-	for _, m := range c.metrics {
-		descs <- m.desc
-	}
-}
+// Describe implements prometheus.Collector. It describes no metric, because the samples decide
+// which metrics exist. The registry checks them at each scrape.
+func (scrapeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (c *sampledCollector[S]) Collect(out chan<- prometheus.Metric) {
-	for _, sample := range c.source() {
-		label := c.labelValue(&sample)
-		for _, m := range c.metrics {
-			if m.appliesTo == nil || m.appliesTo(&sample) {
-				out <- prometheus.MustNewConstMetric(m.desc, m.kind, m.value(&sample), label)
-			}
-		}
-	}
+func (collect scrapeCollector) Collect(out chan<- prometheus.Metric) { collect(out) }
+
+// sampleWriter sends the metrics of one sample, all with the same labels.
+type sampleWriter struct {
+	out    chan<- prometheus.Metric
+	labels prometheus.Labels
+}
+
+func (w sampleWriter) gauge(name, help string, value float64) {
+	w.out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, w.labels), prometheus.GaugeValue, value)
+}
+
+func (w sampleWriter) counter(name, help string, value uint64) {
+	w.out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, w.labels), prometheus.CounterValue, float64(value))
 }
 
 func boolToFloat(is bool) float64 {
@@ -85,60 +75,50 @@ type DataGroupSample struct {
 	StatusQueries                         uint64
 }
 
-// GroupSource returns a sample of each group of this node. It is called at each scrape
-// and must not block. The caller may keep the slice.
-type GroupSource func() []GroupSample
-
-// AddGroupMetrics adds the metrics of groups. Call it once.
-func (m *Metrics) AddGroupMetrics(source GroupSource) {
-	m.registerer.MustRegister(&sampledCollector[GroupSample]{
-		source:     source,
-		labelValue: func(s *GroupSample) string { return groupLabel(s.Group) },
-		metrics:    groupMetrics(),
-	})
+// AddGroupMetrics adds the metrics of groups. source returns a sample of each group of this node. It
+// is called at each scrape and must not block. Call AddGroupMetrics once.
+func (m *Metrics) AddGroupMetrics(source func() []GroupSample) {
+	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
+		for _, s := range source() {
+			s.collect(out)
+		}
+	}))
 }
 
-func groupMetrics() []sampledMetric[GroupSample] {
-	leads := func(s *GroupSample) bool { return s.IsLeading }
-	metric := func(kind prometheus.ValueType, has func(*GroupSample) bool, name, help string, value func(*GroupSample) float64) sampledMetric[GroupSample] {
-		return sampledMetric[GroupSample]{prometheus.NewDesc(name, help, []string{"group"}, nil), kind, has, value}
+func (s *GroupSample) collect(out chan<- prometheus.Metric) {
+	w := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group)}}
+	w.gauge("lockd_group_has_leader", "1 if this node knows a leader of the group.", boolToFloat(s.HasLeader))
+	w.gauge("lockd_group_leading", "1 if this node leads the group.", boolToFloat(s.IsLeading))
+	w.gauge("lockd_group_term", "Raft term of the group as this node knows it.", float64(s.Term))
+	w.gauge("lockd_group_commit_index", "Last index of the group's log that this node knows to be committed.", float64(s.CommitIndex))
+	w.gauge("lockd_group_applied_index", "Last index of the group's log that this node has applied.", float64(s.AppliedIndex))
+	w.gauge("lockd_group_log_bytes", "Size of the group's log behind its last snapshot.", float64(s.LogBytes))
+	w.gauge("lockd_group_snapshot_bytes", "Size of the group's last snapshot.", float64(s.SnapshotBytes))
+	w.counter("lockd_group_proposals_total", "Entries proposed by this node.", s.Proposals)
+	w.counter("lockd_group_refused_messages_total", "Raft messages from other nodes that this node refused because no correct replica sends them.", s.RefusedMessages)
+	w.counter("lockd_grants_total", "Locks granted, each with a new fencing token, while this node led.", s.State.GrantCount)
+	w.counter("lockd_transaction_status_queries_total", "Queries to other groups for the status of a transaction, while this node led.", s.State.StatusQueries)
+	for outcome, count := range map[string]uint64{"committed": s.State.CommitCount, "aborted": s.State.AbortCount, "restarted": s.State.RestartCount} {
+		decided := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group), "outcome": outcome}}
+		decided.counter("lockd_transactions_total", "Rounds of transactions decided while this node led their home group. A restarted transaction continues in another round.", count)
 	}
-	decided := func(outcome string, value func(*DataGroupSample) uint64) sampledMetric[GroupSample] {
-		return sampledMetric[GroupSample]{
-			desc: prometheus.NewDesc("lockd_transactions_total", "Rounds of transactions decided while this node led their home group. A restarted transaction continues in another round.",
-				[]string{"group"}, prometheus.Labels{"outcome": outcome}),
-			kind:  prometheus.CounterValue,
-			value: func(s *GroupSample) float64 { return float64(value(&s.State)) },
-		}
+	if s.IsLeading {
+		s.State.writeGauges(w)
 	}
-	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	return []sampledMetric[GroupSample]{
-		metric(gauge, nil, "lockd_group_has_leader", "1 if this node knows a leader of the group.", func(s *GroupSample) float64 { return boolToFloat(s.HasLeader) }),
-		metric(gauge, nil, "lockd_group_leading", "1 if this node leads the group.", func(s *GroupSample) float64 { return boolToFloat(s.IsLeading) }),
-		metric(gauge, nil, "lockd_group_term", "Raft term of the group as this node knows it.", func(s *GroupSample) float64 { return float64(s.Term) }),
-		metric(gauge, nil, "lockd_group_commit_index", "Last index of the group's log that this node knows to be committed.", func(s *GroupSample) float64 { return float64(s.CommitIndex) }),
-		metric(gauge, nil, "lockd_group_applied_index", "Last index of the group's log that this node has applied.", func(s *GroupSample) float64 { return float64(s.AppliedIndex) }),
-		metric(gauge, nil, "lockd_group_log_bytes", "Size of the group's log behind its last snapshot.", func(s *GroupSample) float64 { return float64(s.LogBytes) }),
-		metric(gauge, nil, "lockd_group_snapshot_bytes", "Size of the group's last snapshot.", func(s *GroupSample) float64 { return float64(s.SnapshotBytes) }),
-		metric(counter, nil, "lockd_group_proposals_total", "Entries proposed by this node.", func(s *GroupSample) float64 { return float64(s.Proposals) }),
-		metric(counter, nil, "lockd_group_refused_messages_total", "Raft messages from other nodes that this node refused because no correct replica sends them.", func(s *GroupSample) float64 { return float64(s.RefusedMessages) }),
-		metric(gauge, leads, "lockd_held_locks", "Locks held in the group; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.HeldLocks) }),
-		metric(gauge, leads, "lockd_leases", "Live leases of the group; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Leases) }),
-		metric(gauge, leads, "lockd_waiters", "Requests in queues of the group's locks; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Waiters) }),
-		metric(gauge, leads, "lockd_oldest_wait_seconds", "Age of the oldest request in the queues of the group's locks, 0 if there is none; reported by the node of its leader only.", func(s *GroupSample) float64 { return s.State.OldestWait.Seconds() }),
-		metric(gauge, leads, "lockd_idempotency_keys", "Requests whose outcome the group remembers, under an Idempotency-Key or a number; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.IdempotencyKeys) }),
-		metric(gauge, leads, "lockd_group_state_bytes", "Memory of the group's leases, locks and waiting requests, which --max-group-bytes limits; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Bytes) }),
-		metric(gauge, leads, "lockd_fencing_token", "The group's last fencing token; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.LastToken) }),
-		metric(counter, nil, "lockd_grants_total", "Locks granted, each with a new fencing token, while this node led.", func(s *GroupSample) float64 { return float64(s.State.GrantCount) }),
-		metric(gauge, leads, "lockd_transactions_in_flight", "Transactions of the home group that are pending, or committed and not yet finished in all groups; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Transactions) }),
-		metric(gauge, leads, "lockd_ending_leases", "Ended leases whose end other groups have not acknowledged yet; reported by the node that leads their home group only.", func(s *GroupSample) float64 { return float64(s.State.EndedLeases) }),
-		metric(gauge, leads, "lockd_intents", "Locks of the group that are reserved for transactions; reported by the node of its leader only.", func(s *GroupSample) float64 { return float64(s.State.Intents) }),
-		metric(gauge, leads, "lockd_oldest_intent_seconds", "Time since the leader learned of the oldest intent of a transaction of another group, 0 if there is none; reported by its node only.", func(s *GroupSample) float64 { return s.State.OldestIntent.Seconds() }),
-		metric(counter, nil, "lockd_transaction_status_queries_total", "Queries to other groups for the status of a transaction, while this node led.", func(s *GroupSample) float64 { return float64(s.State.StatusQueries) }),
-		decided("committed", func(s *DataGroupSample) uint64 { return s.CommitCount }),
-		decided("aborted", func(s *DataGroupSample) uint64 { return s.AbortCount }),
-		decided("restarted", func(s *DataGroupSample) uint64 { return s.RestartCount }),
-	}
+}
+
+func (s *DataGroupSample) writeGauges(w sampleWriter) {
+	w.gauge("lockd_held_locks", "Locks held in the group; reported by the node of its leader only.", float64(s.HeldLocks))
+	w.gauge("lockd_leases", "Live leases of the group; reported by the node of its leader only.", float64(s.Leases))
+	w.gauge("lockd_waiters", "Requests in queues of the group's locks; reported by the node of its leader only.", float64(s.Waiters))
+	w.gauge("lockd_oldest_wait_seconds", "Age of the oldest request in the queues of the group's locks, 0 if there is none; reported by the node of its leader only.", s.OldestWait.Seconds())
+	w.gauge("lockd_idempotency_keys", "Requests whose outcome the group remembers, under an Idempotency-Key or a number; reported by the node of its leader only.", float64(s.IdempotencyKeys))
+	w.gauge("lockd_group_state_bytes", "Memory of the group's leases, locks and waiting requests, which --max-group-bytes limits; reported by the node of its leader only.", float64(s.Bytes))
+	w.gauge("lockd_fencing_token", "The group's last fencing token; reported by the node of its leader only.", float64(s.LastToken))
+	w.gauge("lockd_transactions_in_flight", "Transactions of the home group that are pending, or committed and not yet finished in all groups; reported by the node of its leader only.", float64(s.Transactions))
+	w.gauge("lockd_ending_leases", "Ended leases whose end other groups have not acknowledged yet; reported by the node that leads their home group only.", float64(s.EndedLeases))
+	w.gauge("lockd_intents", "Locks of the group that are reserved for transactions; reported by the node of its leader only.", float64(s.Intents))
+	w.gauge("lockd_oldest_intent_seconds", "Time since the leader learned of the oldest intent of a transaction of another group, 0 if there is none; reported by its node only.", s.OldestIntent.Seconds())
 }
 
 // PeerSample describes the link to another node at scrape time.
@@ -149,22 +129,15 @@ type PeerSample struct {
 	SentMessages, DroppedMessages uint64
 }
 
-// PeerSource returns a sample of each other node. It is called at each scrape and must
-// not block. The caller may keep the slice.
-type PeerSource func() []PeerSample
-
-// AddPeerMetrics adds the metrics of peers. Call it once.
-func (m *Metrics) AddPeerMetrics(source PeerSource) {
-	metric := func(kind prometheus.ValueType, name, help string, value func(*PeerSample) float64) sampledMetric[PeerSample] {
-		return sampledMetric[PeerSample]{desc: prometheus.NewDesc(name, help, []string{"peer"}, nil), kind: kind, value: value}
-	}
-	m.registerer.MustRegister(&sampledCollector[PeerSample]{
-		source:     source,
-		labelValue: func(s *PeerSample) string { return s.Node },
-		metrics: []sampledMetric[PeerSample]{
-			metric(prometheus.GaugeValue, "lockd_peer_connected", "1 while there is a link to the node.", func(s *PeerSample) float64 { return boolToFloat(s.Connected) }),
-			metric(prometheus.CounterValue, "lockd_peer_sent_messages_total", "Raft messages given to the link to the node.", func(s *PeerSample) float64 { return float64(s.SentMessages) }),
-			metric(prometheus.CounterValue, "lockd_peer_dropped_messages_total", "Raft messages dropped because the node could not be reached or did not keep up.", func(s *PeerSample) float64 { return float64(s.DroppedMessages) }),
-		},
-	})
+// AddPeerMetrics adds the metrics of peers. source returns a sample of each other node. It is called
+// at each scrape and must not block. Call AddPeerMetrics once.
+func (m *Metrics) AddPeerMetrics(source func() []PeerSample) {
+	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
+		for _, s := range source() {
+			w := sampleWriter{out, prometheus.Labels{"peer": s.Node}}
+			w.gauge("lockd_peer_connected", "1 while there is a link to the node.", boolToFloat(s.Connected))
+			w.counter("lockd_peer_sent_messages_total", "Raft messages given to the link to the node.", s.SentMessages)
+			w.counter("lockd_peer_dropped_messages_total", "Raft messages dropped because the node could not be reached or did not keep up.", s.DroppedMessages)
+		}
+	}))
 }

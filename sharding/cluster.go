@@ -119,7 +119,7 @@ func (n *Node) GroupCount() int {
 	return 0
 }
 
-// GroupSamples returns the metrics of this node's replicas. It is a metrics.GroupSource.
+// GroupSamples returns the metrics of this node's replicas.
 func (n *Node) GroupSamples() []metrics.GroupSample {
 	var samples []metrics.GroupSample
 	for _, g := range n.sortedGroups() {
