@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"math"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,8 +15,8 @@ func (m *Metrics) addGauge(name, help string, labels prometheus.Labels, value fu
 
 // ProcessInfo identifies this process and its build.
 type ProcessInfo struct {
-	Name, Version, Revision, GoVersion string
-	IsInsecure                         bool // allows other machines to connect without encryption
+	Name, Version, Revision string
+	IsInsecure              bool // allows other machines to connect without encryption
 }
 
 // AddNodeMetrics adds the constant metrics of this process, and the epoch of the ring and the
@@ -23,7 +24,7 @@ type ProcessInfo struct {
 func (m *Metrics) AddNodeMetrics(n ProcessInfo, epoch func() uint64, groups func() int) {
 	one := func() float64 { return 1 }
 	m.addGauge("lockd_build_info", "Version, revision and Go version of the node's binary; always 1.", prometheus.Labels{
-		"version": n.Version, "revision": n.Revision, "goversion": n.GoVersion,
+		"version": n.Version, "revision": n.Revision, "goversion": runtime.Version(),
 	}, one)
 	m.addGauge("lockd_node_info", "The node's name; always 1.", prometheus.Labels{"node": n.Name}, one)
 	m.addGauge("lockd_insecure", "1 if --insecure allows other machines to connect without encryption, else 0.", nil, func() float64 { return boolToFloat(n.IsInsecure) })

@@ -87,7 +87,7 @@ func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}
 	if len(l) > 1 {
 		consul := consulapi.New(consulapi.Config{
-			Namespace: c.ConsulNamespace, NodeName: c.Name, Version: currentBuild().version,
+			Namespace: c.ConsulNamespace, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
 		}, service)
 		server := rest.NewConsulServer(consul)

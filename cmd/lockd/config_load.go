@@ -25,14 +25,9 @@ const configFlag = "config"
 // default. An unknown name is an error in all three places, because a misspelled setting would
 // otherwise silently keep its default.
 func (c *Config) load(flags *pflag.FlagSet, environ []string) error {
-	env, err := readEnvironment(flags, environ)
-	var file configSettings
+	settings, err := readSettings(flags, environ)
 	if err == nil {
-		file, err = readFileSettings(flags, env)
-	}
-	if err == nil {
-		maps.Copy(file, env)
-		err = file.applyToFlags(flags)
+		err = settings.applyToFlags(flags)
 	}
 	if err == nil {
 		err = c.Validate()
@@ -91,13 +86,14 @@ func readEnvironment(flags *pflag.FlagSet, environ []string) (configSettings, er
 	return found, errors.Join(problems...)
 }
 
-// readFileSettings reads the file that --config or LOCKD_CONFIG names. It removes
-// LOCKD_CONFIG from env, because it is not a setting of the node.
-func readFileSettings(flags *pflag.FlagSet, env configSettings) (configSettings, error) {
+// readSettings returns the settings in environ and, for other names, those in the file that --config
+// or LOCKD_CONFIG names. LOCKD_CONFIG itself is not a setting of the node.
+func readSettings(flags *pflag.FlagSet, environ []string) (configSettings, error) {
+	env, err := readEnvironment(flags, environ)
 	path := cmp.Or(flags.Lookup(configFlag).Value.String(), env[configFlag].value)
 	delete(env, configFlag)
-	if path == "" {
-		return configSettings{}, nil
+	if err != nil || path == "" {
+		return env, err
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -107,6 +103,7 @@ func readFileSettings(flags *pflag.FlagSet, env configSettings) (configSettings,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	maps.Copy(found, env)
 	return found, nil
 }
 

@@ -52,7 +52,7 @@ func withCommand(args []string) []string {
 }
 
 func program() *cobra.Command {
-	root := &cobra.Command{Use: "lockd", Short: "lockd is a distributed lock service with a REST interface.", Version: currentBuild().String(), Args: cli.NoArgs, SilenceErrors: true, SilenceUsage: true, DisableAutoGenTag: true}
+	root := &cobra.Command{Use: "lockd", Short: "lockd is a distributed lock service with a REST interface.", Version: versionText(), Args: cli.NoArgs, SilenceErrors: true, SilenceUsage: true, DisableAutoGenTag: true}
 	root.Run = func(*cobra.Command, []string) {}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))

@@ -48,7 +48,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 	}
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
 	node, err := sharding.Open(ctx, sharding.Config{
-		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: currentBuild().version}, Listener: peers, Store: store,
+		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version}, Listener: peers, Store: store,
 		Cluster: systemgroup.Config{
 			InitialMembers: c.initialMembers(peerListen), GroupCount: c.Cluster.GroupCount, ReplicationFactor: c.Cluster.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, FirstToken: by.firstToken,
 		},
@@ -103,8 +103,7 @@ func (c Config) initialMembers(peerListen string) []routing.Member {
 // each scrape.
 func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config, node *sharding.Node) {
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	b := currentBuild()
-	m.AddNodeMetrics(metrics.ProcessInfo{Name: c.Name, Version: b.version, Revision: b.revision, GoVersion: b.goVersion, IsInsecure: c.Insecure}, node.RingEpoch, node.GroupCount)
+	m.AddNodeMetrics(metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision(), IsInsecure: c.Insecure}, node.RingEpoch, node.GroupCount)
 	m.AddAccessTokens(func() time.Time {
 		if t := node.Topology(); t != nil {
 			return t.AccessPolicy.FirstExpiry()

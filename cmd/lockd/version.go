@@ -12,25 +12,20 @@ import (
 // version. The next commit sets the following version with "-dev".
 const version = "v0.3.0-dev"
 
-// buildInfo identifies the source code and the compiler of this binary.
-type buildInfo struct{ version, revision, goVersion string }
-
-// currentBuild returns the build information that the go command has stored in the
-// binary. Without a repository, the revision is "unknown".
-func currentBuild() buildInfo {
-	b := buildInfo{version: version, revision: "unknown", goVersion: runtime.Version()}
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return b
-	}
-	for _, s := range info.Settings {
-		if s.Key == "vcs.revision" {
-			b.revision = s.Value[:min(12, len(s.Value))]
+// buildRevision returns the commit that the go command has stored in the binary. Without a
+// repository, it is "unknown".
+func buildRevision() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if s.Key == "vcs.revision" {
+				return s.Value[:min(12, len(s.Value))]
+			}
 		}
 	}
-	return b
+	return "unknown"
 }
 
-func (b buildInfo) String() string {
-	return fmt.Sprintf("lockd %s (format %d, revision %s, %s)", b.version, lease.Format, b.revision, b.goVersion)
+// versionText identifies the source code and the compiler of this binary.
+func versionText() string {
+	return fmt.Sprintf("lockd %s (format %d, revision %s, %s)", version, lease.Format, buildRevision(), runtime.Version())
 }
