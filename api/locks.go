@@ -139,6 +139,13 @@ type LockState struct {
 	Index           uint64 `json:"index"` // grows with each change of the lock
 }
 
+// ListPage is the answer of GET /v1/namespaces, or of GET /v1/namespaces/{ns}/locks.
+type ListPage struct {
+	Namespaces []string    `json:"namespaces"`
+	Locks      []LockState `json:"locks"`
+	Next       string      `json:"next"` // the parameter after of the next page, "" on the last one
+}
+
 // Holder is a lease that holds a lock.
 type Holder struct {
 	LeaseID         string            `json:"lease_id"`

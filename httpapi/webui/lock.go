@@ -88,9 +88,7 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 		}
 		content.Holders = append(content.Holders, h)
 	}
-	if events, err := rest.lastEvents(&content.LockState); err == nil {
-		content.Events = events // without them, the page still has the lock, and the notice
-	}
+	content.Events, _ = rest.lastEvents(&content.LockState) // without them, the page still has the lock, and the notice
 	p.render(w, status, "lock.html", &page{Title: visibleText(name.Lock), Path: lockPath(name), News: content.news(), Content: &content})
 }
 

@@ -63,10 +63,7 @@ func (c *locksContent) addLocks(rest restCaller, after string) error {
 	if isNamed {
 		return c.addLocksOf(rest, namespace, prefix, after, locksPerPage)
 	}
-	var found struct {
-		Namespaces []string
-		Next       string
-	}
+	var found api.ListPage
 	if err := rest.get("/v1/namespaces", url.Values{"limit": {strconv.Itoa(api.MaxPageItems)}}, &found); err != nil {
 		return err
 	}
@@ -100,10 +97,7 @@ func (c *locksContent) addLocksOf(rest restCaller, namespace, prefix, after stri
 	if c.Show == showHeld {
 		query.Set("held", "true")
 	}
-	var answer struct {
-		Locks []api.LockState
-		Next  string
-	}
+	var answer api.ListPage
 	if err := rest.get("/v1/namespaces/"+url.PathEscape(namespace)+"/locks", query, &answer); err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"lockd/api"
 	"lockd/client"
@@ -27,20 +26,16 @@ import (
 // accessCall is a call of lockd access.
 type accessCall struct {
 	call
-	dataDir string
-	ttl     time.Duration
-	grace   time.Duration
-	uses    int
-	yes     bool
+	ttl   time.Duration
+	grace time.Duration
+	uses  int
+	yes   bool
 }
 
 // accessCommand is lockd access: it shows or changes tokens and rules.
 func accessCommand() *cobra.Command {
 	c := new(accessCall)
-	verb := func(usage, summary string, args cobra.PositionalArgs, run func(context.Context) error) *cobra.Command {
-		return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.onNode(run) })
-	}
-	cmd := verb("access", "show who may do what, and change it", cli.NoArgs, c.listAccess)
+	cmd := c.verb("access", "show who may do what, and change it", cli.NoArgs, c.listAccess)
 	cmd.Long = "Show who may do what, and change it. A rule is VERB, VERB:NAMESPACE or VERB:NAMESPACE/LOCK, where a name may end with \"*\". The verbs are\nread, lock, force, operate, backup, metrics and admin. Rules add up."
 	f := cmd.PersistentFlags()
 	c.bindFlags(f)
@@ -49,39 +44,22 @@ func accessCommand() *cobra.Command {
 	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with it")
 	f.DurationVar(&c.grace, "grace", time.Hour, "rotate, rotate-lease-key: `time` until the old token or key ends")
 	f.BoolVar(&c.yes, "yes", false, "enable: do not ask")
-	recoverToken := verb("recover", "make a new admin token, for who can read a node's data directory", cli.NoArgs, c.recoverAdminToken)
-	enable := verb("enable", "make an open cluster ask every caller for a rule, for good", cli.NoArgs, c.secureCluster)
+	recoverToken := c.verb("recover", "make a new admin token, for who can read a node's data directory", cli.NoArgs, c.recoverAdminToken)
+	enable := c.verb("enable", "make an open cluster ask every caller for a rule, for good", cli.NoArgs, c.secureCluster)
 	findNode := func(*cobra.Command, []string) { c.dataDir = cmp.Or(c.dataDir, datadir.Find()) }
 	recoverToken.PreRun, enable.PreRun = findNode, findNode
 	cmd.AddCommand(recoverToken, enable,
-		verb("list", "show the tokens and rules (also the default)", cli.NoArgs, c.listAccess),
-		verb("token NAME RULE...", "make a token with these rules, and print it", cobra.MinimumNArgs(2), c.createToken),
-		verb("revoke ID", "revoke a token", cobra.ExactArgs(1), c.revokeToken),
-		verb("rotate ID", "print a new token in place of an old one", cobra.ExactArgs(1), c.rotateToken),
-		verb("rotate-lease-key", "replace the key that proves who holds a lease", cli.NoArgs, c.rotateLeaseKey),
-		verb("allow NAME [RULE...]", "set the rules of the name in a client certificate, or of anyone", cobra.MinimumNArgs(1), c.setGrant),
-		verb("can NAME VERB [TARGET]", "say whether a name may do something, and by which rule", cobra.RangeArgs(2, 3), c.checkAccess),
-		verb("invite NODE", "print the command that lets a new node join a secured cluster", cobra.ExactArgs(1), c.inviteNode),
-		verb("ca", "print the certificate of the cluster's authority, for clients", cli.NoArgs, c.printAuthorities),
-		verb("rotate-authority", "make a new authority for the certificates of all nodes", cli.NoArgs, c.rotateAuthority))
+		c.verb("list", "show the tokens and rules (also the default)", cli.NoArgs, c.listAccess),
+		c.verb("token NAME RULE...", "make a token with these rules, and print it", cobra.MinimumNArgs(2), c.createToken),
+		c.verb("revoke ID", "revoke a token", cobra.ExactArgs(1), c.revokeToken),
+		c.verb("rotate ID", "print a new token in place of an old one", cobra.ExactArgs(1), c.rotateToken),
+		c.verb("rotate-lease-key", "replace the key that proves who holds a lease", cli.NoArgs, c.rotateLeaseKey),
+		c.verb("allow NAME [RULE...]", "set the rules of the name in a client certificate, or of anyone", cobra.MinimumNArgs(1), c.setGrant),
+		c.verb("can NAME VERB [TARGET]", "say whether a name may do something, and by which rule", cobra.RangeArgs(2, 3), c.checkAccess),
+		c.verb("invite NODE", "print the command that lets a new node join a secured cluster", cobra.ExactArgs(1), c.inviteNode),
+		c.verb("ca", "print the certificate of the cluster's authority, for clients", cli.NoArgs, c.printAuthorities),
+		c.verb("rotate-authority", "make a new authority for the certificates of all nodes", cli.NoArgs, c.rotateAuthority))
 	return cmd
-}
-
-// onNode returns the function that runs a verb, through the admin socket of a node if there is a
-// data directory.
-func (c *accessCall) onNode(run func(context.Context) error) cli.RunFunc {
-	return func(ctx context.Context, line *cli.Call) error {
-		if c.dataDir != "" {
-			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
-			c.nodes.addrs = []string{"http://localhost"}
-		}
-		return c.withClient(line, func() error {
-			if c.dataDir != "" {
-				c.client.HTTPClient = adminHTTPClient(c.dataDir)
-			}
-			return run(ctx)
-		})
-	}
 }
 
 // adminHTTPClient returns a client that sends all requests to the admin socket of a node.

@@ -14,6 +14,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"lockd/api"
@@ -26,6 +27,7 @@ import (
 type call struct {
 	*cli.Call
 	nodes       nodeOptions // the addresses are also for requests that go to one of the nodes
+	dataDir     string      // of the node whose admin socket is asked in place of the nodes; "" for none
 	output      string
 	client      *client.Client
 	callTimeout time.Duration
@@ -52,27 +54,33 @@ func checkOutput(c *cli.Call) error {
 	return nil
 }
 
-// withClient calls run with a client for the nodes that the flags name: host:port or URLs.
-func (c *call) withClient(line *cli.Call, run func() error) error {
-	if err := checkOutput(line); err != nil {
-		return err
-	}
-	c.nodes.addrs = slices.DeleteFunc(c.nodes.addrs, func(addr string) bool { return strings.TrimSpace(addr) == "" })
-	if len(c.nodes.addrs) == 0 {
-		return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
-	}
-	c.Call, c.callTimeout = line, defaultCallTimeout
-	c.client = c.nodes.newClient() // may complete c.nodes
-	c.client.ObserveTokenExpiry = reportTokenExpiry(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) })
-	defer func() { c.client.Close() }()
-	return run()
-}
-
-// runnable returns the function that runs a command with a client: see withClient.
+// runnable returns the function that runs a command with a client for the nodes that the flags
+// name: host:port or URLs.
 func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 	return func(ctx context.Context, line *cli.Call) error {
-		return c.withClient(line, func() error { return run(ctx) })
+		if err := checkOutput(line); err != nil {
+			return err
+		}
+		var httpClient *http.Client
+		if c.dataDir != "" {
+			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
+			c.nodes.addrs, httpClient = []string{"http://localhost"}, adminHTTPClient(c.dataDir)
+		}
+		c.nodes.addrs = slices.DeleteFunc(c.nodes.addrs, func(addr string) bool { return strings.TrimSpace(addr) == "" })
+		if len(c.nodes.addrs) == 0 {
+			return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
+		}
+		c.Call, c.callTimeout = line, defaultCallTimeout
+		c.client = c.nodes.newClient(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }) // may complete c.nodes
+		c.client.HTTPClient = httpClient
+		defer func() { c.client.Close() }()
+		return run(ctx)
 	}
+}
+
+// verb returns a subcommand that has the flags of its parent.
+func (c *call) verb(usage, summary string, args cobra.PositionalArgs, run func(context.Context) error) *cobra.Command {
+	return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.runnable(run) })
 }
 
 // addNodes adds nodes by host:port, which are tried after the present ones. They are asked
@@ -88,8 +96,8 @@ func (c *call) addNodes(addrs ...string) {
 			c.nodes.addrs = append(c.nodes.addrs, url)
 		}
 	}
-	next := c.nodes.newClient()
-	next.ObserveTokenExpiry = c.client.ObserveTokenExpiry
+	next := client.New(c.nodes.addrs...)
+	next.Credentials, next.ObserveTokenExpiry = c.client.Credentials, c.client.ObserveTokenExpiry
 	c.client = next
 }
 

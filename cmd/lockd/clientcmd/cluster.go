@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
 )
@@ -57,10 +56,6 @@ func clusterCommand() *cobra.Command {
 		c.verb("wait CHANGE", "wait until a change is done", cobra.ExactArgs(1), c.waitForChange),
 		c.verb("cancel CHANGE", "cancel a change, where that is safe", cobra.ExactArgs(1), c.cancelChange))
 	return cmd
-}
-
-func (c *clusterCall) verb(usage, summary string, args cobra.PositionalArgs, run func(context.Context) error) *cobra.Command {
-	return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.runnable(run) })
 }
 
 // change returns a verb that changes the cluster.

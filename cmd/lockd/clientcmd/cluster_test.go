@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"net/http"
 	"net/http/httptest"
@@ -69,10 +70,10 @@ func TestClusterReportsUnknownOutcomes(t *testing.T) {
 			for _, dry := range []bool{false, true} {
 				c := clusterCall{dryRun: dry}
 				c.nodes.addrs = []string{server.URL}
-				err := c.withClient(&cli.Call{Flags: new(pflag.FlagSet), Args: []string{"4"}}, func() error {
+				err := c.runnable(func(ctx context.Context) error {
 					c.callTimeout = 100 * time.Millisecond
-					return c.addGroups(t.Context())
-				})
+					return c.addGroups(ctx)
+				})(t.Context(), &cli.Call{Flags: new(pflag.FlagSet), Args: []string{"4"}})
 				if err == nil || errors.Is(err, errOutcomeUnknown) != (name != "not done" && !dry) {
 					t.Errorf("dry %v: %v", dry, err)
 				}

@@ -50,9 +50,13 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	o.nodes.bindFlags(f)
 }
 
-// heldError returns the error for a lock that others have. If the status is 0, that is a
-// success, and there is no message: cron would send it by mail.
-func (o *lockOptions) heldError(err error) error {
+// lockError returns the error of a command that did not get its locks. The command exits with
+// failedExit, unless others have a lock. If the status for that is 0, it is a success, and there is
+// no message: cron would send it by mail.
+func (o *lockOptions) lockError(err error, failedExit int) error {
+	if !errors.Is(err, client.ErrHeld) {
+		return cli.StatusError{Status: failedExit, Err: err}
+	}
 	if o.heldExit == 0 {
 		return nil
 	}
@@ -82,8 +86,7 @@ func (o *lockOptions) check(names []string) error {
 // request failed. Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
-	c := o.nodes.newClient()
-	c.ObserveTokenExpiry = reportTokenExpiry(report)
+	c := o.nodes.newClient(report)
 	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait, o.metadata
 	if c.Owner = o.owner; o.owner == "" {
 		c.Owner = userAndHost() + activity
@@ -161,13 +164,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		c, _ := o.newClient("", report)
 		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
-			err = errors.Join(err, c.Close())
-		}
-		if errors.Is(err, client.ErrHeld) {
-			return o.heldError(err)
-		}
-		if err != nil {
-			return err
+			return o.lockError(errors.Join(err, c.Close()), cli.ExitFailed)
 		}
 		var textErr error
 		jsonErr := out.print(grantOf(l, line.Args), func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
@@ -192,13 +189,13 @@ func grantOf(l *client.Lock, names []string) api.Grant {
 // withLease returns the function that runs a command for the lease in leaseVariable. path is that
 // of the lease.
 func (c *call) withLease(run func(ctx context.Context, secret, path string) error) cli.RunFunc {
-	return func(ctx context.Context, line *cli.Call) error {
+	return c.runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
 		if secret == "" {
 			return cli.Usagef("%s is not set: it has the output of lockd acquire", leaseVariable)
 		}
-		return c.withClient(line, func() error { return run(ctx, secret, "/v1/leases/"+url.PathEscape(secret)) })
-	}
+		return run(ctx, secret, "/v1/leases/"+url.PathEscape(secret))
+	})
 }
 
 // keepaliveCommand is lockd keepalive: the TTL of the lease starts anew. It fails if a lock of the

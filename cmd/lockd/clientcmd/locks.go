@@ -48,18 +48,11 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 	})
 }
 
-// listPage is a page of a list of namespaces or locks.
-type listPage struct {
-	Namespaces []string
-	Locks      []api.LockState
-	Next       string
-}
-
 // readPages reads all pages of a list, and returns them as one.
-func (c *call) readPages(ctx context.Context, path string, query url.Values) (all listPage, err error) {
+func (c *call) readPages(ctx context.Context, path string, query url.Values) (all api.ListPage, err error) {
 	query.Set("limit", strconv.Itoa(api.MaxPageItems))
 	for {
-		var page listPage
+		var page api.ListPage
 		if err := c.read(ctx, path+"?"+query.Encode(), &page); err != nil {
 			return all, err
 		}

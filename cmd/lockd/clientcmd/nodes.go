@@ -51,22 +51,18 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile, "`file` with an access token, also LOCKD_TOKEN_FILE; LOCKD_TOKEN has the token itself")
 }
 
-func (o *nodeOptions) newClient() *client.Client {
+// newClient returns a client for the nodes. It reports once if the access token ends soon.
+func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	o.useLocalNode()
 	c := client.New(o.addrs...)
 	c.Credentials = o.credentials
-	return c
-}
-
-// reportTokenExpiry returns a function for client.Client.ObserveTokenExpiry, which reports only the
-// first call.
-func reportTokenExpiry(report func(string)) func(time.Time) {
 	var once sync.Once
-	return func(expiry time.Time) {
+	c.ObserveTokenExpiry = func(expiry time.Time) {
 		once.Do(func() {
 			report("the access token ends at " + expiry.Format(expiryFormat) + "; \"lockd access rotate\" replaces it")
 		})
 	}
+	return c
 }
 
 // useLocalNode completes the options for nodes on this machine: their data directory has the

@@ -112,11 +112,8 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	if stopped, ok := errors.AsType[supervisor.SignalError](err); ok {
 		return cli.StatusError{Status: exitBySignal + int(stopped.Signal)}
 	}
-	if errors.Is(err, client.ErrHeld) {
-		return o.heldError(err)
-	}
 	if err != nil {
-		return cli.StatusError{Status: exitRunFailed, Err: err}
+		return o.lockError(err, exitRunFailed)
 	}
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr

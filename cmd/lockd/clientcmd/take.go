@@ -34,20 +34,18 @@ func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&c.now, "now", false, "let others have the lock at once, although its holder may still work")
 	f.Uint64Var(&c.token, "token", 0, "take it only from the holder with this fencing `token`")
 	c.bindFlags(f)
-	return func(ctx context.Context, line *cli.Call) error {
-		if c.reason == "" {
-			return cli.Usagef("--reason: say why")
-		}
-		name, err := client.ParseName(line.Args[0])
-		if err != nil {
-			return cli.UsageError{Err: err}
-		}
-		c.path = name.Path()
-		return c.withClient(line, func() error { return c.takeLock(ctx) })
-	}
+	return c.runnable(c.takeLock)
 }
 
 func (c *takeCall) takeLock(ctx context.Context) error {
+	if c.reason == "" {
+		return cli.Usagef("--reason: say why")
+	}
+	name, err := client.ParseName(c.Args[0])
+	if err != nil {
+		return cli.UsageError{Err: err}
+	}
+	c.path = name.Path()
 	var l api.LockState
 	if err := c.read(ctx, c.path, &l); err != nil {
 		return err
