@@ -5,39 +5,23 @@ import "sync"
 // backgroundCalls are goroutines for which Close waits. Unlike with a sync.WaitGroup, others may
 // start while Close waits.
 type backgroundCalls struct {
-	mu      sync.Mutex
-	running int
-	idle    chan struct{} // closed when none runs any more
+	running sync.Map // each key is a channel that is closed when its goroutine has ended
 }
 
 // Go calls f in a goroutine.
 func (b *backgroundCalls) Go(f func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.running == 0 {
-		b.idle = make(chan struct{})
-	}
-	b.running++
+	ended := make(chan struct{})
+	b.running.Store(ended, nil)
 	go func() {
-		defer b.end()
+		defer close(ended)
+		defer b.running.Delete(ended)
 		f()
 	}()
 }
 
-func (b *backgroundCalls) end() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.running--; b.running == 0 {
-		close(b.idle)
-	}
-}
-
-// Wait returns when none runs.
+// Wait returns when all goroutines have ended that were started before the call.
 func (b *backgroundCalls) Wait() {
-	b.mu.Lock()
-	idle, running := b.idle, b.running
-	b.mu.Unlock()
-	if running > 0 {
-		<-idle
+	for ended := range b.running.Range {
+		<-ended.(chan struct{})
 	}
 }

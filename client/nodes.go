@@ -21,8 +21,10 @@ const (
 // nodeList chooses the node for each request: the leader of the namespace if it is
 // known, or else the node that answered last of those that the user named.
 type nodeList struct {
+	named []string // base URLs; never changed. Other nodes are known as leaders.
+
 	mu      sync.Mutex
-	named   []string // base URLs; the first one is asked next
+	order   []string // of the named nodes; the first one is asked next
 	leaders map[string]string
 	// silentUntil has the addresses of leaders that did not answer.
 	silentUntil map[string]time.Duration
@@ -38,6 +40,7 @@ func newNodeList(addrs []string) *nodeList {
 	if len(n.named) == 0 {
 		n.named = []string{"http://" + defaultAddr}
 	}
+	n.order = n.named
 	return n
 }
 
@@ -68,7 +71,7 @@ func (n *nodeList) choose(namespace string, busy []string) string {
 		return count
 	}
 	// The first one of several.
-	return slices.MinFunc(n.named, func(a, b string) int { return cmp.Compare(openRequests(a), openRequests(b)) })
+	return slices.MinFunc(n.order, func(a, b string) int { return cmp.Compare(openRequests(a), openRequests(b)) })
 }
 
 // leaderURL returns the URL of the leader that an answer from node has named, or "". The
@@ -107,21 +110,7 @@ func (n *nodeList) noteFailure(now time.Duration, node string, silent bool) {
 		n.silentUntil[node] = now + silentLeaderPause
 	}
 	// Of several requests that fail at one node, only the first moves on.
-	if n.named[0] == node {
-		n.named = append(n.named[1:len(n.named):len(n.named)], node)
+	if n.order[0] == node {
+		n.order = slices.Concat(n.order[1:], n.order[:1])
 	}
-}
-
-// isNamed reports whether the user has named a node. Others are known as leaders.
-func (n *nodeList) isNamed(node string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return slices.Contains(n.named, node)
-}
-
-// count returns how many nodes the user has named.
-func (n *nodeList) count() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return len(n.named)
 }

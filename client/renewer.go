@@ -111,18 +111,15 @@ func (r *leaseRenewer) loseIfExpired(l *Lock, now time.Duration) {
 
 // run renews locks and watches over their ends until none is left.
 func (r *leaseRenewer) run() {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
 	for {
-		select {
-		case <-timer.C:
-		case <-r.wake:
-		}
 		pause, more := r.step(r.client.clock())
 		if !more {
 			return
 		}
-		timer.Reset(pause)
+		select {
+		case <-time.After(pause):
+		case <-r.wake:
+		}
 	}
 }
 

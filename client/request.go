@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -63,7 +64,7 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 			isReached = true
 			mayBeDone = mayBeDone || codeOf(err) != api.Unavailable && codeOf(err) != api.QuotaExceeded
 		}
-		nodes := c.nodes.count()
+		nodes := len(c.nodes.named)
 		failures = append(failures[max(len(failures)-nodes+1, 0):], err)
 		if !isReached && attempts >= nodes {
 			return newNoAnswerError(failures, mayBeDone)
@@ -177,7 +178,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
 	problem, isAnswer := errors.AsType[*Error](err)
 	switch {
-	case isAnswer && problem.Code == "" && !c.nodes.isNamed(node):
+	case isAnswer && problem.Code == "" && !slices.Contains(c.nodes.named, node):
 		status, err = 0, fmt.Errorf("the address of a former leader belongs to another program: %s", problem.Detail)
 	case isNetworkError && failed.Op == "dial" && !wasConnected.Load(), errors.As(err, new(*tls.CertificateVerificationError)):
 		err = unsentError{err}
@@ -242,7 +243,7 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 // at the same time.
 func (c *Client) pauseAfter(failures int, err error) time.Duration {
 	const mostDoublings = 10
-	pause := min(minRetryPause<<min(failures/c.nodes.count(), mostDoublings), maxRetryPause)
+	pause := min(minRetryPause<<min(failures/len(c.nodes.named), mostDoublings), maxRetryPause)
 	if e, ok := errors.AsType[*Error](err); ok {
 		pause = max(pause, min(time.Duration(e.RetryAfterMillis)*time.Millisecond, maxRetryPause))
 	}
