@@ -1,6 +1,7 @@
 package consulapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -109,13 +110,10 @@ func (s *Server) releaseKey(w http.ResponseWriter, r *http.Request, key, session
 	_, err := s.execute(r, &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{
 		Lease: id[:], Namespace: s.cfg.Namespace, Locks: []*leasepb.ReleaseRef{{Namespace: s.cfg.Namespace, Lock: key}},
 	}}})
-	if errors.Is(err, lease.ErrNotHolder) || errors.Is(err, lease.ErrLeaseNotFound) {
-		return replyJSON(w, false)
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, lease.ErrNotHolder) && !errors.Is(err, lease.ErrLeaseNotFound) {
 		return err
 	}
-	return replyJSON(w, true)
+	return replyJSON(w, err == nil)
 }
 
 // keyEntry is a key as Consul shows it.
@@ -190,16 +188,11 @@ func parseBlockingQuery(q url.Values, read *api.LockRead) error {
 	if err != nil {
 		return refuseRequest("Invalid index: it must be the X-Consul-Index of an earlier response")
 	}
-	read.AfterIndex, read.Wait = index-1, defaultQueryWait
-	if text := q.Get("wait"); text != "" {
-		wait, err := time.ParseDuration(text)
-		if err != nil || wait < 0 {
-			return refuseRequest("Invalid wait time: it must be a duration such as 10s")
-		}
-		if wait > 0 {
-			read.Wait = min(wait, maxQueryWait)
-		}
+	wait, err := time.ParseDuration(cmp.Or(q.Get("wait"), "0"))
+	if err != nil || wait < 0 {
+		return refuseRequest("Invalid wait time: it must be a duration such as 10s")
 	}
+	read.AfterIndex, read.Wait = index-1, min(cmp.Or(wait, defaultQueryWait), maxQueryWait)
 	return nil
 }
 

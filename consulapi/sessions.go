@@ -1,6 +1,7 @@
 package consulapi
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
@@ -98,10 +99,7 @@ func ownerName(session string) string {
 // parseSessionTTL returns a 500 for a wrong TTL, with the words of Consul: some programs
 // recognise them, and then ask for another TTL.
 func parseSessionTTL(text string) (time.Duration, error) {
-	if text == "" {
-		return endlessSessionTTL, nil
-	}
-	ttl, err := time.ParseDuration(text)
+	ttl, err := time.ParseDuration(cmp.Or(text, "0"))
 	switch {
 	case err == nil && ttl == 0:
 		return endlessSessionTTL, nil

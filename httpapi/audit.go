@@ -54,7 +54,7 @@ func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
 		e.Outcome = ProblemCode(err)
 	}
 	if x.auditedResult != nil {
-		e.Result = hideSecrets(mustMarshal(x.auditedResult))
+		e.Result = marshalWithoutSecrets(x.auditedResult)
 	}
 	return err
 }
@@ -83,17 +83,15 @@ func (x *requestContext) auditedRequest(r *http.Request) ([]byte, error) {
 	if len(shown) == 0 {
 		return nil, nil
 	}
-	return hideSecrets(mustMarshal(shown)), nil
+	return marshalWithoutSecrets(shown), nil
 }
 
-func hideSecrets(encoded []byte) []byte { return []byte(access.HideSecrets(string(encoded))) }
-
-func mustMarshal(value any) []byte {
+func marshalWithoutSecrets(value any) []byte {
 	encoded, err := json.Marshal(value, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
 		panic("an audit line cannot be encoded: " + err.Error()) // cannot happen: the values are strings and valid JSON
 	}
-	return encoded
+	return []byte(access.HideSecrets(string(encoded)))
 }
 
 // auditedTarget returns the names in the path of a request. It cuts off the secret that a

@@ -218,9 +218,7 @@ func (s *Server) mustMayForceLease(x *requestContext, r *http.Request, id lease.
 	}
 	err = x.caller.MustMay(access.Force, view.Namespace, "")
 	for _, g := range slices.Concat(view.Locks, view.Waiting) {
-		if err == nil {
-			err = x.caller.MustMay(access.Force, g.Namespace, g.Lock)
-		}
+		err = cmp.Or(err, x.caller.MustMay(access.Force, g.Namespace, g.Lock))
 	}
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strconv"
 	"time"
 
 	"lockd/api"
@@ -119,11 +118,7 @@ func (a *jsonWriter) writeStreamElement(event *leasepb.Event, lost bool) {
 // writeEvent writes one event. Its JSON has no line breaks, so one "data:" line is
 // enough.
 func (a *jsonWriter) writeEvent(e *leasepb.Event) {
-	a.buffer = append(a.buffer, "id: "...)
-	a.buffer = strconv.AppendUint(a.buffer, e.Index, 10)
-	a.buffer = append(a.buffer, "\nevent: "...)
-	a.buffer = append(a.buffer, eventNames[e.Type]...)
-	a.buffer = append(a.buffer, "\ndata: {"...)
+	a.buffer = fmt.Appendf(a.buffer, "id: %d\nevent: %s\ndata: {", e.Index, eventNames[e.Type])
 	a.writeUint64("index", e.Index)
 	a.writeString("type", eventNames[e.Type])
 	a.writeLockName(e.Namespace, e.Lock)

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -58,23 +59,11 @@ func checkText(field, text string, limit int) error {
 	if len(text) > limit {
 		return invalidFieldf(field, "must be at most %d bytes long", limit)
 	}
-	plain := true // ASCII without control characters
-	for i := range len(text) {
-		if c := text[i]; c < 0x20 || c >= 0x7f {
-			plain = false
-			break
-		}
-	}
-	if plain {
-		return nil
-	}
 	if !utf8.ValidString(text) {
 		return invalidField(field, "must be UTF-8")
 	}
-	for _, c := range text {
-		if unicode.IsControl(c) {
-			return invalidField(field, "must not have control characters")
-		}
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		return invalidField(field, "must not have control characters")
 	}
 	return nil
 }
