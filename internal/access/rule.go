@@ -92,10 +92,7 @@ func (r Rule) includesVerb(v Verb) bool {
 
 // Need is what a request must be allowed to do. A request about a whole namespace has no
 // LockName, and one about the cluster has neither name.
-type Need struct {
-	Verb                Verb
-	Namespace, LockName string
-}
+type Need Rule
 
 // String returns the narrowest rule that allows the request.
 func (n Need) String() string { return Rule(n).String() }

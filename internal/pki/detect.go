@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"io"
 	"net"
 )
@@ -16,21 +17,14 @@ func DetectTLS(conn net.Conn) (peeked net.Conn, isTLS bool, err error) {
 	if _, err := io.ReadFull(conn, first[:]); err != nil {
 		return conn, false, err
 	}
-	return &peekedConn{Conn: conn, first: first[0]}, first[0] == tlsHandshakeRecord, nil
+	return &peekedConn{conn, io.MultiReader(bytes.NewReader(first[:]), conn)}, first[0] == tlsHandshakeRecord, nil
 }
 
 // peekedConn is a connection of which one byte was read already.
 type peekedConn struct {
 	net.Conn
-	first   byte
-	wasRead bool // by Read
+	reader io.Reader // that byte, and then Conn
 }
 
 // Read implements net.Conn. It is called by one goroutine at a time.
-func (c *peekedConn) Read(b []byte) (int, error) {
-	if c.wasRead || len(b) == 0 {
-		return c.Conn.Read(b)
-	}
-	c.wasRead, b[0] = true, c.first
-	return 1, nil
-}
+func (c *peekedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
