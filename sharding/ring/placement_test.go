@@ -1,9 +1,12 @@
 package ring
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/cespare/xxhash/v2"
 )
 
 // loads counts the replicas on each node, and checks that no node has two replicas of one group.
@@ -171,10 +174,78 @@ func TestGroupsHaveAnOddNumberOfVoters(t *testing.T) {
 		"two of three are left":                 {[]uint64{1, 2, 3}, []Host{host(1, HostUp), host(2, HostUp), host(3, HostLeaving)}, []uint64{1}},
 		"three of five are up":                  {[]uint64{1, 2, 3, 4, 5}, []Host{host(1, HostUp), host(2, HostReplaceable), host(3, HostUp), host(4, HostReplaceable), host(5, HostUp)}, []uint64{1, 3, 5}},
 		"all will be removed":                   {[]uint64{1, 2, 3}, []Host{host(1, HostReplaceable), host(2, HostReplaceable), host(3, HostReplaceable)}, []uint64{1, 2, 3}},
+		"a drained voter hands its vote over":   {[]uint64{1, 2, 3}, []Host{host(1, HostDraining), host(2, HostUp), host(3, HostUp), host(4, HostUp)}, []uint64{2, 3, 4}},
+		"but not to a drained learner":          {[]uint64{2, 3, 4}, []Host{host(1, HostDraining), host(2, HostDraining), host(3, HostUp), host(4, HostUp)}, []uint64{2, 3, 4}},
+		"which votes if it is the third node":   {[]uint64{1}, []Host{host(1, HostUp), host(2, HostUp), host(3, HostDraining)}, []uint64{1, 2, 3}},
+		"four of five are up":                   {[]uint64{1, 2, 3, 4, 5}, []Host{host(1, HostUp), host(2, HostReplaceable), host(3, HostUp), host(4, HostUp), host(5, HostUp)}, []uint64{1, 2, 3, 4, 5}},
+		"no node can vote":                      {[]uint64{1}, []Host{host(1, HostLeaving), host(2, HostDown)}, nil},
 		"at most five":                          {[]uint64{1, 2, 3}, hostsUp(1, 2, 3, 4, 5, 6, 7), []uint64{1, 2, 3, 4, 5}},
 	} {
 		if got := ChooseVoters(c.voters, c.replicas); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A drained node keeps or gets a replica only if no node that is up can have it.
+func TestDrainedNodeIsTheLastChoice(t *testing.T) {
+	for name, c := range map[string]struct {
+		states        []HostState // of the nodes 1, 2, ...
+		present, want []uint64
+	}{
+		"its replica goes to a node that is up": {[]HostState{HostDraining, HostUp, HostUp, HostUp}, []uint64{1, 2, 3}, []uint64{2, 3, 4}},
+		"and not to one that is down":           {[]HostState{HostDraining, HostUp, HostUp, HostDown}, []uint64{1, 2, 3}, []uint64{1, 2, 3}},
+		"nor to another drained one":            {[]HostState{HostDraining, HostUp, HostUp, HostDraining}, []uint64{1, 2, 3}, []uint64{1, 2, 3}},
+		"in either direction":                   {[]HostState{HostDraining, HostUp, HostUp, HostDraining}, []uint64{2, 3, 4}, []uint64{2, 3, 4}},
+		"it fills a group that is too small":    {[]HostState{HostDraining, HostUp, HostUp}, []uint64{2, 3}, []uint64{1, 2, 3}},
+		"a replaceable node does not":           {[]HostState{HostReplaceable, HostUp, HostUp}, []uint64{2, 3}, []uint64{2, 3}},
+		"but keeps its replica from it":         {[]HostState{HostReplaceable, HostUp, HostUp, HostDraining}, []uint64{1, 2, 3}, []uint64{1, 2, 3}},
+		"unless both have one":                  {[]HostState{HostReplaceable, HostUp, HostUp, HostDraining}, []uint64{1, 2, 3, 4}, []uint64{2, 3, 4}},
+	} {
+		var hosts []Host
+		for i, state := range c.states {
+			hosts = append(hosts, Host{Node: uint64(i) + 1, Weight: 1, State: state})
+		}
+		if got := Place(Placement{1: c.present}, hosts, 3)[1]; !slices.Equal(got, c.want) {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// Rendezvous hashing decides between equal choices, so the next leader of the system group continues
+// with the same goal, whatever the order of its hosts.
+func TestEqualChoicesFollowTheScore(t *testing.T) {
+	for g := range uint64(20) {
+		best := slices.MaxFunc([]uint64{1, 2, 3}, func(a, b uint64) int { return cmp.Compare(rendezvousScore(g, a), rendezvousScore(g, b)) })
+		for _, hosts := range [][]Host{hostsUp(1, 2, 3), hostsUp(3, 2, 1)} {
+			if got := Place(Placement{g: nil}, hosts, 1)[g]; !slices.Equal(got, []uint64{best}) {
+				t.Errorf("group %d is on %v, and node %d has the best score", g, got, best)
+			}
+		}
+		moves := slices.MaxFunc([]uint64{g, g + 1}, func(a, b uint64) int { return cmp.Compare(rendezvousScore(a, 2), rendezvousScore(b, 2)) })
+		if got := Place(Placement{g: {1}, g + 1: {1}}, hostsUp(3, 2, 1), 1); !slices.Equal(got[moves], []uint64{2}) {
+			t.Errorf("the placement is %v, and group %d has the best score on node 2", got, moves)
+		}
+	}
+	if got, want := rendezvousScore(1, 2), xxhash.Sum64([]byte{7: 1, 15: 2}); got != want {
+		t.Errorf("the score of node 2 for group 1 is %d, want %d", got, want)
+	}
+}
+
+func TestDescribeTolerance(t *testing.T) {
+	for _, c := range []struct {
+		nodes, replicas int
+		want            string
+	}{
+		{0, 3, "no failure of a node"},
+		{2, 3, "no failure of a node"},
+		{5, 1, "no failure of a node"},
+		{3, 5, "the failure of one node"},
+		{5, 4, "the failure of one node"},
+		{7, 7, "the failure of 2 nodes"},
+	} {
+		if got := DescribeTolerance(c.nodes, c.replicas); got != "the cluster tolerates "+c.want {
+			t.Errorf("%d nodes, %d replicas: %s", c.nodes, c.replicas, got)
 		}
 	}
 }
