@@ -3,6 +3,7 @@ package ring
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 
@@ -105,45 +106,32 @@ func (r *Ring) Groups() []consensus.GroupID {
 
 // GroupRanges returns the hashes of a group as disjoint ranges in ascending order.
 func (r *Ring) GroupRanges(group consensus.GroupID) (ranges []*leasepb.HashRange) {
-	r.forEachSegment(func(first, last uint64, g consensus.GroupID) {
-		if g == group {
-			ranges = append(ranges, &leasepb.HashRange{First: first, Last: last})
-		}
-	})
-	return ranges
-}
-
-func (r *Ring) forEachSegment(yield func(first, last uint64, group consensus.GroupID)) {
 	first := uint64(0)
 	for _, a := range r.segments {
-		yield(first, a.LastHash, a.Group)
+		if a.Group == group {
+			ranges = append(ranges, &leasepb.HashRange{First: first, Last: a.LastHash})
+		}
 		first = a.LastHash + 1
 	}
+	return ranges
 }
 
 // WithRanges returns a ring on which the ranges belong to group. The ranges must be
 // disjoint and ascending.
 func (r *Ring) WithRanges(ranges []*leasepb.HashRange, group consensus.GroupID) *Ring {
-	var arcs []Segment
-	at := 0
-	r.forEachSegment(func(first, last uint64, g consensus.GroupID) {
-		for at < len(ranges) && ranges[at].First <= last {
-			if ranges[at].First > first {
-				arcs = append(arcs, Segment{ranges[at].First - 1, g})
-			}
-			first = min(last, ranges[at].Last)
-			arcs = append(arcs, Segment{first, group})
-			if ranges[at].Last > last {
-				return // the range continues in the next segment
-			}
-			at++
-			if first == last {
-				return
-			}
-			first++
+	// A cut at both ends of each range leaves every segment wholly inside or outside of the ranges.
+	// The hash before 0 is the greatest one, where a segment ends in any case.
+	arcs := slices.Clone(r.segments)
+	for _, cut := range ranges {
+		arcs = append(arcs, Segment{cut.First - 1, r.GroupForHash(cut.First - 1)}, Segment{cut.Last, group})
+	}
+	for i, a := range arcs {
+		next, _ := slices.BinarySearchFunc(ranges, a.LastHash, func(x *leasepb.HashRange, h uint64) int { return cmp.Compare(x.Last, h) })
+		if next < len(ranges) && ranges[next].First <= a.LastHash {
+			arcs[i].Group = group
 		}
-		arcs = append(arcs, Segment{last, g})
-	})
+	}
+	slices.SortFunc(arcs, func(a, b Segment) int { return cmp.Compare(a.LastHash, b.LastHash) })
 	return FromSegments(arcs)
 }
 
@@ -158,18 +146,11 @@ type Move struct {
 func (r *Ring) MovesTo(to *Ring, most int) []Move {
 	type pair struct{ from, to consensus.GroupID }
 	ranges := make(map[pair][]*leasepb.HashRange)
-	var pairs []pair
-	if len(r.segments) == 0 || len(to.segments) == 0 {
-		return nil
-	}
 	for i, j, first := 0, 0, uint64(0); i < len(r.segments) && j < len(to.segments); {
 		a, b := r.segments[i], to.segments[j]
 		last := min(a.LastHash, b.LastHash)
 		if a.Group != b.Group {
 			p := pair{a.Group, b.Group}
-			if ranges[p] == nil {
-				pairs = append(pairs, p)
-			}
 			ranges[p] = append(ranges[p], &leasepb.HashRange{First: first, Last: last})
 		}
 		if a.LastHash == last {
@@ -180,9 +161,9 @@ func (r *Ring) MovesTo(to *Ring, most int) []Move {
 		}
 		first = last + 1
 	}
-	slices.SortFunc(pairs, func(a, b pair) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) })
+	byGroups := func(a, b pair) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }
 	var shifts []Move
-	for _, p := range pairs {
+	for _, p := range slices.SortedFunc(maps.Keys(ranges), byGroups) {
 		for part := range slices.Chunk(ranges[p], most) {
 			shifts = append(shifts, Move{From: p.from, To: p.to, Ranges: part})
 		}
