@@ -70,20 +70,13 @@ func refusedResult(why api.RefusalCode, format string, args ...any) *shardpb.Sys
 // queueChange queues a change. A repeated request, recognized by its nonce, returns the
 // existing change.
 func (s *StateMachine) queueChange(index uint64, c *shardpb.Change, at int64) *shardpb.SystemApplied {
-	waiting := 0
-	for _, o := range s.State.Changes {
-		if !IsFinished(o) {
-			waiting++
-		}
-		if string(o.Nonce) != string(c.GetNonce()) {
-			continue
-		}
+	if o := find(s.State.Changes, func(o *shardpb.Change) bool { return string(o.Nonce) == string(c.GetNonce()) }); o != nil {
 		if string(o.Body) != string(c.GetBody()) {
 			return refusedResult(routing.RefusalKeyMismatch, "the key was used for another change")
 		}
 		return &shardpb.SystemApplied{Change: o.Id}
 	}
-	if waiting >= maxPendingChanges {
+	if waiting := len(s.State.Changes) - count(s.State.Changes, IsFinished); waiting >= maxPendingChanges {
 		return refusedResult(routing.RefusalQuotaExceeded, "%d changes are under way or queued", waiting)
 	}
 	if problem := s.changeRefusal(c); problem != nil {
@@ -115,9 +108,7 @@ func (s *StateMachine) changeRefusal(c *shardpb.Change) *shardpb.SystemApplied {
 		if n := len(s.State.Groups) + int(c.Add); c.Add < 1 || n > api.MaxGroups {
 			return refusedResult(api.ChangeConflict, "%d groups and %d more: a cluster has at most %d", len(s.State.Groups), c.Add, api.MaxGroups)
 		}
-		return nil
 	case shardpb.ChangeKind_CHANGE_SET_REPLICAS:
-		return nil
 	case shardpb.ChangeKind_CHANGE_REMOVE_GROUP:
 		switch {
 		case s.findGroup(c.Group) == nil:
@@ -130,9 +121,10 @@ func (s *StateMachine) changeRefusal(c *shardpb.Change) *shardpb.SystemApplied {
 				return refusedResult(api.ChangeConflict, "change c%d removes group %d already", o.Id, c.Group)
 			}
 		}
-		return nil
+	default:
+		return s.nodeChangeRefusal(c)
 	}
-	return s.nodeChangeRefusal(c)
+	return nil
 }
 
 // edited replaces a record by a copy, which the caller may change. Other goroutines read the records.
@@ -154,6 +146,16 @@ func find[T any](records []*T, matches func(*T) bool) *T {
 	return nil
 }
 
+// count returns the number of items that match.
+func count[T any](items []T, matches func(T) bool) (n int) {
+	for _, item := range items {
+		if matches(item) {
+			n++
+		}
+	}
+	return n
+}
+
 func (s *StateMachine) findGroup(id uint64) *shardpb.Group {
 	return find(s.State.Groups, func(g *shardpb.Group) bool { return g.Group == id })
 }
@@ -166,12 +168,7 @@ func (s *StateMachine) findChange(id uint64) *shardpb.Change {
 // groups wait while no namespaces can move, and the others do not wait for them.
 func (s *StateMachine) currentChange() *shardpb.Change {
 	isClosed := s.closedGroupRefusal() != nil
-	for _, c := range s.State.Changes {
-		if !IsFinished(c) && (ChangesReplicas(c) || !isClosed) {
-			return c
-		}
-	}
-	return nil
+	return find(s.State.Changes, func(c *shardpb.Change) bool { return !IsFinished(c) && (ChangesReplicas(c) || !isClosed) })
 }
 
 // IsFinished tells whether a change has ended, in whatever way.
@@ -221,12 +218,7 @@ func (s *StateMachine) cancelChange(id uint64, at int64) *shardpb.SystemApplied 
 
 // forgetChanges deletes the oldest finished changes beyond MaxFinishedChanges.
 func (s *StateMachine) forgetChanges() {
-	n := 0
-	for _, c := range s.State.Changes {
-		if IsFinished(c) {
-			n++
-		}
-	}
+	n := count(s.State.Changes, IsFinished)
 	s.State.Changes = slices.DeleteFunc(slices.Clone(s.State.Changes), func(c *shardpb.Change) bool {
 		if n <= MaxFinishedChanges || !IsFinished(c) {
 			return false

@@ -198,12 +198,7 @@ func (o *clusterController) proposeGroups(c *shardpb.Change) {
 		present[s.LastGroup+1+uint64(i)] = nil
 	}
 	hosts := dataHosts(s, o.liveness.hostState(o.now, math.MaxInt64))
-	up := 0
-	for _, h := range hosts {
-		if h.State == ring.HostUp {
-			up++
-		}
-	}
+	up := count(hosts, func(h ring.Host) bool { return h.State == ring.HostUp })
 	// With only two replicas, a group has one voter, and ends with its node. So nodes that are down take
 	// part if that gives the group three replicas. Most of them answer, or this node would not lead.
 	for i := range hosts {
@@ -241,11 +236,16 @@ func (o *clusterController) advanceGroupChange(c *shardpb.Change) {
 			return
 		}
 	}
-	alter := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_DONE}
+	o.endChange(c, "")
+}
+
+// endChange ends a change as done, with a detail for operators, or as cancelled.
+func (o *clusterController) endChange(c *shardpb.Change, detail string) {
+	end := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_DONE, Detail: detail}
 	if c.Cancelled {
-		alter.State = shardpb.ChangeState_CHANGE_CANCELLED
+		end.State = shardpb.ChangeState_CHANGE_CANCELLED
 	}
-	o.proposeChangeState(alter)
+	o.proposeChangeState(end)
 }
 
 // openRangeMove opens a move, but only if the receiving group answers: otherwise the

@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -46,14 +47,11 @@ func (s *StateMachine) nodeChangeRefusal(c *shardpb.Change) *shardpb.SystemAppli
 		if slices.Contains(s.State.System.Replicas, n.Id) {
 			return refusedResult(api.ChangeConflict, "node %q has joined already", c.Name)
 		}
-		return nil
 	case shardpb.ChangeKind_CHANGE_UNDRAIN_NODE, shardpb.ChangeKind_CHANGE_REPAIR, shardpb.ChangeKind_CHANGE_SET_WEIGHT:
-		return nil
 	case shardpb.ChangeKind_CHANGE_DRAIN_NODE:
 		if s.countActiveNodes(n.Id) == 0 {
 			return refusedResult(api.TooFewNodes, "node %q is the last one that is not drained: nobody could lead in its place", c.Name)
 		}
-		return nil
 	case shardpb.ChangeKind_CHANGE_REMOVE_NODE:
 		switch left := s.countActiveNodes(n.Id); {
 		case left == 0:
@@ -61,19 +59,15 @@ func (s *StateMachine) nodeChangeRefusal(c *shardpb.Change) *shardpb.SystemAppli
 		case left < int(s.State.Replication) && !c.Force:
 			return refusedResult(api.TooFewNodes, "each group is to have %d replicas, and %d nodes to have them would be left, so that %s: let another node join first and wait until it is active, or force it", s.State.Replication, left, ring.DescribeTolerance(left, int(s.State.Replication)))
 		}
-		return nil
+	default:
+		return refusedResult("", "unknown kind of change")
 	}
-	return refusedResult("", "unknown kind of change")
+	return nil
 }
 
 // countActiveNodes counts the nodes other than but that can have replicas.
-func (s *StateMachine) countActiveNodes(but uint64) (n int) {
-	for _, o := range s.State.Nodes {
-		if o.Id != but && !o.Draining && !o.Leaving {
-			n++
-		}
-	}
-	return n
+func (s *StateMachine) countActiveNodes(but uint64) int {
+	return count(s.State.Nodes, func(n *shardpb.Node) bool { return n.Id != but && IsLeaderEligible(n) })
 }
 
 // setNodeFlags changes what placements depend on, when a change begins, or undoes that.
@@ -245,10 +239,7 @@ func InitialVoters(g *shardpb.Group, node uint64) (begin []uint64, hosted bool) 
 // does not support the new format, because it was downgraded while the last of the others
 // was upgraded.
 func (s *StateMachine) raiseFormat() error {
-	common := s.State.Nodes[0].Format
-	for _, n := range s.State.Nodes {
-		common = min(common, n.Format)
-	}
+	common := slices.MinFunc(s.State.Nodes, func(a, b *shardpb.Node) int { return cmp.Compare(a.Format, b.Format) }).Format
 	if s.State.Format < common {
 		s.hasNewFormat = s.State.Format != 0
 		s.State.Format = common

@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -46,11 +47,7 @@ func (o *clusterController) proposeRepair(kind shardpb.ChangeKind, node string) 
 
 // idleHostState is the hostState while no change is under way.
 func (o *clusterController) idleHostState() func(node uint64) ring.HostState {
-	after := o.system.config.ReplaceAfter
-	if after == 0 {
-		after = math.MaxInt64
-	}
-	return o.liveness.hostState(o.now, after)
+	return o.liveness.hostState(o.now, cmp.Or(o.system.config.ReplaceAfter, math.MaxInt64))
 }
 
 // isReplaceDue tells whether other nodes should take over what a silent node has.
@@ -158,14 +155,8 @@ func (o *clusterController) addVoter(groups []ledGroup) bool {
 // left stay: an operator wants them where they are.
 func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 	s := o.system.State
-	for _, c := range slices.Backward(s.Changes) {
-		if !ChangesReplicas(c) {
-			continue
-		}
-		if isRepair(c) && c.State == shardpb.ChangeState_CHANGE_CANCELLED {
-			return false
-		}
-		break
+	if c := o.system.lastChange(ChangesReplicas); c != nil && isRepair(c) && c.State == shardpb.ChangeState_CHANGE_CANCELLED {
+		return false
 	}
 	wanted := ring.Place(currentPlacement(s), dataHosts(s, o.idleHostState()), int(s.Replication))
 	for _, g := range groups {
@@ -224,12 +215,18 @@ func planTransfer(groups []ledGroup, mayLead func(node uint64) bool) (best leade
 // isRepairDeclined tells whether an operator has cancelled the last repair of a node, and the node
 // has neither fallen silent nor returned since.
 func (o *clusterController) isRepairDeclined(node uint64) bool {
-	for _, c := range slices.Backward(o.system.State.Changes) {
-		if c.Node == node && isRepair(c) {
-			return c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[node]
+	c := o.system.lastChange(func(c *shardpb.Change) bool { return c.Node == node && isRepair(c) })
+	return c != nil && c.State == shardpb.ChangeState_CHANGE_CANCELLED && c.Id > o.liveness.changedAt[node]
+}
+
+// lastChange returns the newest change that matches, or nil.
+func (s *StateMachine) lastChange(matches func(*shardpb.Change) bool) *shardpb.Change {
+	for _, c := range slices.Backward(s.State.Changes) {
+		if matches(c) {
+			return c
 		}
 	}
-	return false
+	return nil
 }
 
 // isRepair tells whether the cluster queues such a change itself.

@@ -62,13 +62,8 @@ func (o *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
 }
 
 // countMissing counts the nodes of all that are not in some.
-func countMissing(some, all []uint64) (n uint64) {
-	for _, node := range all {
-		if !slices.Contains(some, node) {
-			n++
-		}
-	}
-	return n
+func countMissing(some, all []uint64) uint64 {
+	return uint64(count(all, func(node uint64) bool { return !slices.Contains(some, node) }))
 }
 
 // IsLeaderEligible tells whether a node may lead groups.
@@ -183,12 +178,11 @@ func (o *clusterController) reconcileGroup(g *shardpb.Group, want []ring.Host) {
 		switch {
 		case err != nil && len(g.Replicas) == len(want) && !slices.Contains(g.Replicas, o.system.currentChange().GetNode()):
 			o.schedulerProgress.checkedGroups++ // the change does not concern it
-			return
 		case err != nil:
 			o.skipGroup("group %d does not answer", g.Group)
-			return
+		default:
+			o.repairMembers(g, want, m)
 		}
-		o.repairMembers(g, want, m)
 	})
 }
 
@@ -321,28 +315,20 @@ func (o *clusterController) reportWaiting(detail string) {
 // finishNodeChange ends a change when all replicas are in their places. For a removal it
 // first retires the node.
 func (o *clusterController) finishNodeChange(c *shardpb.Change) {
-	n := o.system.findNode(c.Node)
-	if c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE && !c.Cancelled && n != nil {
-		switch {
-		case !n.Retired:
-			o.retireDeadline = o.now + retireTimeout
-			o.proposeRetirement(n.Id, false)
-		case slices.Contains(o.system.State.System.Replicas, n.Id):
-			o.schedulerProgress = schedulerProgress{} // the node does not belong to the goal any more
-			o.retryLater()
-		default:
-			o.proposeRetirement(n.Id, true)
-		}
-		return
+	switch n := o.system.findNode(c.Node); {
+	case c.Kind != shardpb.ChangeKind_CHANGE_REMOVE_NODE || c.Cancelled:
+		o.endChange(c, "")
+	case n == nil:
+		o.endChange(c, ring.DescribeTolerance(o.system.countActiveNodes(c.Node), int(o.system.State.Replication))+" now")
+	case !n.Retired:
+		o.retireDeadline = o.now + retireTimeout
+		o.proposeRetirement(n.Id, false)
+	case slices.Contains(o.system.State.System.Replicas, n.Id):
+		o.schedulerProgress = schedulerProgress{} // the node does not belong to the goal any more
+		o.retryLater()
+	default:
+		o.proposeRetirement(n.Id, true)
 	}
-	alter := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_DONE}
-	switch {
-	case c.Cancelled:
-		alter.State = shardpb.ChangeState_CHANGE_CANCELLED
-	case c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE:
-		alter.Detail = ring.DescribeTolerance(o.system.countActiveNodes(c.Node), int(o.system.State.Replication)) + " now"
-	}
-	o.proposeChangeState(alter)
 }
 
 func (o *clusterController) proposeRetirement(node uint64, gone bool) {

@@ -300,11 +300,8 @@ func (s systemSnapshot) Encode(w io.Writer) error {
 // Restore implements consensus.StateMachine.
 func (s *StateMachine) Restore(r io.Reader) (install func(), err error) {
 	raw, err := io.ReadAll(r)
-	if err != nil {
-		return nil, fmt.Errorf("system group: snapshot: %w", err)
-	}
 	state := &shardpb.SystemState{}
-	if err := errors.Join(proto.Unmarshal(raw, state), lease.CheckFormat(state.Format, true)); err != nil {
+	if err := cmp.Or(err, proto.Unmarshal(raw, state), lease.CheckFormat(state.GetFormat(), true)); err != nil {
 		return nil, fmt.Errorf("system group: snapshot: %w", err)
 	}
 	return func() {
