@@ -60,7 +60,7 @@ func TestInvalid(t *testing.T) {
 	}
 	someLease := numberedLease(1)
 	transaction := func() *leasepb.TransactionID {
-		return TransactionID{HomeHash: someLease.HomeHash(), Number: 7}.transactionMessage()
+		return TransactionID{HomeHash: someLease.HomeHash(), Number: 7}.Message()
 	}
 	prepare := func(change func(*leasepb.Prepare)) *leasepb.Command {
 		p := &leasepb.Prepare{Transaction: transaction(), Acquire: &leasepb.Acquire{Lease: someLease[:], Locks: []*leasepb.LockRequest{

@@ -167,19 +167,14 @@ func addItems[T any](to, from *btree.BTreeG[T]) {
 // this group. It runs before dropEndedLeases, which releases the locks of ended leases.
 func (u *moveMerge) resolveCommitted() {
 	s := u.groupState
-	var acks []*leasepb.FinishedAck
-	for t := range s.transactions.Scan {
-		if here := slices.DeleteFunc(slices.Clone(t.unacknowledged), func(n string) bool { return !s.ownsNamespace(n) }); len(here) > 0 {
-			acks = append(acks, &leasepb.FinishedAck{Lease: t.lease[:], Number: t.number, Namespaces: here})
+	for _, t := range s.transactions.Items() {
+		for _, namespace := range t.unacknowledged {
+			if s.ownsNamespace(namespace) {
+				finish{t.finishCommand(namespace)}.apply(s)
+				finished{&leasepb.Finished{Acks: []*leasepb.FinishedAck{{Lease: t.lease[:], Number: t.number, Namespaces: []string{namespace}}}}}.apply(s)
+			}
 		}
 	}
-	for _, ack := range acks {
-		t := s.transaction(TransactionID{HomeHash: IDFromBytes(ack.Lease).HomeHash(), Number: ack.Number})
-		for _, namespace := range ack.Namespaces {
-			finish{t.finishCommand(namespace)}.apply(s)
-		}
-	}
-	finished{&leasepb.Finished{Acks: acks}}.apply(s)
 }
 
 // resolveReunitedLeases restarts the pending transactions of reunited leases under new

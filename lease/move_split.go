@@ -193,15 +193,15 @@ func (c *moveSplit) moveHomeLeases() {
 		if l.ttlStarted {
 			from.stopTimer(l.expiryTimer())
 		}
-		if stays := newRemoteLeaseStub(from, l.id); stays.uses.total() > 0 {
+		if stays, namespaces := newRemoteLeaseStub(from, l.id); stays.uses.total() > 0 {
 			moved := *l
 			moved.uses = moved.uses.minus(stays.uses)
-			moved.remoteNamespaces = addRemoteNamespaces(moved.remoteNamespaces, c.decisionNumber, stays.namespaces...)
-			stays.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, stays.namespaces...)
+			moved.remoteNamespaces = addRemoteNamespaces(moved.remoteNamespaces, c.decisionNumber, namespaces...)
+			stays.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
 			l = &moved
 			stays.generation, stays.staysIdle = from.generation, l.mayStayIdle()
-			from.leases.Set(&stays.lease)
-			from.indexLease(&stays.lease, indexed)
+			from.leases.Set(stays)
+			from.indexLease(stays, indexed)
 		}
 		to.leases.Set(l)
 		to.indexLease(l, indexed)
@@ -212,7 +212,7 @@ func (c *moveSplit) moveHomeLeases() {
 // locks there and their home outside.
 func (c *moveSplit) createRemoteLeases() {
 	for _, id := range c.remoteLeaseIDs {
-		goes := newRemoteLeaseStub(c.movingState, id)
+		goes, namespaces := newRemoteLeaseStub(c.movingState, id)
 		l := c.stayingState.mustMutableLease(id)
 		l.uses = l.uses.minus(goes.uses)
 		if l.isRemote {
@@ -224,12 +224,12 @@ func (c *moveSplit) createRemoteLeases() {
 				c.stayingState.indexLease(l, unindexed)
 			}
 		} else {
-			goes.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, goes.namespaces...)
-			c.stayingState.setRemoteNamespaces(l, addRemoteNamespaces(l.remoteNamespaces, c.decisionNumber, goes.namespaces...))
+			goes.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
+			c.stayingState.setRemoteNamespaces(l, addRemoteNamespaces(l.remoteNamespaces, c.decisionNumber, namespaces...))
 		}
 		goes.staysIdle = l.mayStayIdle()
-		c.movingState.leases.Set(&goes.lease)
-		c.movingState.indexLease(&goes.lease, indexed)
+		c.movingState.leases.Set(goes)
+		c.movingState.indexLease(goes, indexed)
 	}
 }
 
@@ -257,20 +257,14 @@ func (c *moveSplit) moveHomeRecords() {
 	}
 }
 
-// remoteLeaseStub is a remote lease for the locks that a lease has on one side, with
-// their namespaces.
-type remoteLeaseStub struct {
-	lease
-	namespaces []string
-}
-
-func newRemoteLeaseStub(side *State, id ID) *remoteLeaseStub {
-	p := &remoteLeaseStub{lease: lease{id: id, isRemote: true, ttlStarted: true, uses: side.countUses(id)}}
+// newRemoteLeaseStub returns a remote lease for the locks that a lease has on one side, and their
+// namespaces.
+func newRemoteLeaseStub(side *State, id ID) (stub *lease, namespaces []string) {
 	for at := range side.lockEntriesOf(id, "") {
-		p.namespaces = insertName(p.namespaces, at.lock.namespace)
+		namespaces = insertName(namespaces, at.lock.namespace)
 	}
 	for x := range side.intentsOf(id, "") {
-		p.namespaces = insertName(p.namespaces, x.lock.namespace)
+		namespaces = insertName(namespaces, x.lock.namespace)
 	}
-	return p
+	return &lease{id: id, isRemote: true, ttlStarted: true, uses: side.countUses(id)}, namespaces
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"io"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -189,16 +188,11 @@ func (s *State) applyDiscard(m rangeMove) *leasepb.Result {
 
 // decodeChunks builds the exported range from all chunks, and checks it.
 func (g *stagedRange) decodeChunks(checksum uint64) (*ExportedRange, error) {
-	hash := xxhash.New()
-	var parts []io.Reader
-	for _, c := range g.chunks {
-		_, _ = hash.Write(c) // never fails
-		parts = append(parts, bytes.NewReader(c))
-	}
-	if hash.Sum64() != checksum {
+	encoded := slices.Concat(g.chunks...)
+	if xxhash.Sum64(encoded) != checksum {
 		return nil, errors.New("wrong checksum of all chunks")
 	}
-	state, err := DecodeSnapshot(io.MultiReader(parts...))
+	state, err := DecodeSnapshot(bytes.NewReader(encoded))
 	if err != nil {
 		return nil, err
 	}

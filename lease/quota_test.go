@@ -225,7 +225,7 @@ func TestQuotaLockEntriesOfRemoteLease(t *testing.T) {
 		a := acquireCommand(id, "x", 0).GetAcquire()
 		a.Locks = []*leasepb.LockRequest{{Namespace: "p", Lock: fmt.Sprint(n), Permits: 1}}
 		return s.Apply(1, 1, &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-			Transaction: TransactionID{HomeHash: id.HomeHash(), Number: n}.transactionMessage(), Acquire: a,
+			Transaction: TransactionID{HomeHash: id.HomeHash(), Number: n}.Message(), Acquire: a,
 		}}}).Result
 	}
 	for n := range uint64(maxLockEntriesPerLease) {
@@ -248,7 +248,7 @@ func TestQuotaDoesNotCountNamespacesOfRemoteLeases(t *testing.T) {
 	hash := HashNamespace("p")
 	s.Apply(1, 1, &leasepb.Command{Format: Format, Op: &leasepb.Command_ClaimInitialRanges{ClaimInitialRanges: &leasepb.ClaimInitialRanges{Ranges: []*leasepb.HashRange{{First: hash, Last: hash}}}}})
 	id := numberedLease(0)
-	transaction := TransactionID{HomeHash: id.HomeHash(), Number: 1}.transactionMessage()
+	transaction := TransactionID{HomeHash: id.HomeHash(), Number: 1}.Message()
 	a := acquireCommand(id, "x", 0).GetAcquire()
 	a.Locks[0].Namespace = "p"
 	vote := s.Apply(2, 1, &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: transaction, Acquire: a}}}).Result

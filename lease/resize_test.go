@@ -23,9 +23,9 @@ func TestLaterRoundsDoNotResize(t *testing.T) {
 	if begun.Transaction == nil {
 		t.Fatal(begun)
 	}
-	first := s.Transaction(transactionIDOf(begun.Transaction)).Locks[0]
+	first := s.Transaction(TransactionIDOf(begun.Transaction)).Locks[0]
 	again := s.Apply(4, 1, &leasepb.Command{Term: 1, Op: &leasepb.Command_Decide{Decide: &leasepb.Decide{Transaction: begun.Transaction, Verdict: leasepb.Verdict_VERDICT_RESTART}}}).Result
-	second := s.Transaction(transactionIDOf(again.Transaction)).Locks[0]
+	second := s.Transaction(TransactionIDOf(again.Transaction)).Locks[0]
 	if !first.Resize || first.AnyLimit || second.Resize || !second.AnyLimit {
 		t.Errorf("the first round asks for %v, and the second for %v", first, second)
 	}

@@ -732,7 +732,7 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		return TransactionID{HomeHash: id.HomeHash(), Number: n}.transactionMessage()
+		return TransactionID{HomeHash: id.HomeHash(), Number: n}.Message()
 	}
 	switch c.verb {
 	case "prepare":

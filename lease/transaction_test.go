@@ -263,7 +263,7 @@ func (w *world) before(to int, cmd *leasepb.Command) {
 	switch op := cmd.Op.(type) {
 	case *leasepb.Command_Prepare:
 		p := op.Prepare
-		if t := w.home(IDFromBytes(p.Acquire.Lease)).transaction(transactionIDOf(p.Transaction)); t == nil || !t.isPending() {
+		if t := w.home(IDFromBytes(p.Acquire.Lease)).transaction(TransactionIDOf(p.Transaction)); t == nil || !t.isPending() {
 			w.seen["prepare after the decision"]++
 		}
 		for _, r := range p.Acquire.Locks {
@@ -384,7 +384,7 @@ func (w *world) granted(a AttemptID, r *leasepb.Result) {
 
 // decided records a decision that was applied.
 func (w *world) decided(to int, d *leasepb.Decide) {
-	i := slices.IndexFunc(w.all, func(c *coordinated) bool { return c.id == transactionIDOf(d.Transaction) })
+	i := slices.IndexFunc(w.all, func(c *coordinated) bool { return c.id == TransactionIDOf(d.Transaction) })
 	c := w.all[i]
 	if c.decided {
 		w.t.Fatalf("transaction %v is decided twice", c.id)
@@ -479,7 +479,7 @@ func (w *world) prepare(c *coordinated, namespace string) message {
 	w.prepares[attemptIDOf(a.Attempt)] = c
 	return message{
 		hash: HashNamespace(namespace),
-		cmd:  &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: c.id.transactionMessage(), Acquire: a}}},
+		cmd:  &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: c.id.Message(), Acquire: a}}},
 		then: func(r *leasepb.Result) { w.vote(c, r) },
 	}
 }
@@ -513,7 +513,7 @@ func (w *world) commit(c *coordinated) *leasepb.Decide {
 	if v == nil {
 		return nil
 	}
-	d := &leasepb.Decide{Transaction: c.id.transactionMessage()}
+	d := &leasepb.Decide{Transaction: c.id.Message()}
 	for i, r := range c.locks {
 		token := v.Tokens[i]
 		if vote := c.votes[lockName{r.Namespace, r.Lock}]; token == 0 {
@@ -589,7 +589,7 @@ func (w *world) finishAll(id ID) {
 
 func (w *world) finishOf(v *Transaction, namespace string) message {
 	f := &leasepb.Finish{
-		Transaction: v.ID.transactionMessage(), Lease: bytes.Clone(v.Lease[:]), Namespace: namespace, Commit: true, DecisionNumber: v.DecisionNumber,
+		Transaction: v.ID.Message(), Lease: bytes.Clone(v.Lease[:]), Namespace: namespace, Commit: true, DecisionNumber: v.DecisionNumber,
 	}
 	for i, r := range v.Locks {
 		f.Locks = append(f.Locks, &leasepb.PreparedLock{Namespace: r.Namespace, Lock: r.Lock, Token: v.Tokens[i]})
@@ -617,7 +617,7 @@ func (w *world) inquire(x Intent) {
 	case !home.OwnsHash(x.Transaction.HomeHash): // the home is frozen: no answer
 	case v == nil || v.ID != x.Transaction:
 		w.send(message{hash: HashNamespace(x.Namespace), cmd: &leasepb.Command{Op: &leasepb.Command_Finish{Finish: &leasepb.Finish{
-			Transaction: x.Transaction.transactionMessage(), Lease: bytes.Clone(x.Lease[:]), Namespace: x.Namespace,
+			Transaction: x.Transaction.Message(), Lease: bytes.Clone(x.Lease[:]), Namespace: x.Namespace,
 		}}}})
 	case v.Committed:
 		w.send(w.finishOf(v, x.Namespace))
@@ -712,7 +712,7 @@ func (w *world) step() {
 		}
 	case "decide":
 		if c := w.drawPending(); c != nil {
-			d := &leasepb.Decide{Transaction: c.id.transactionMessage(), Verdict: leasepb.Verdict_VERDICT_RESTART}
+			d := &leasepb.Decide{Transaction: c.id.Message(), Verdict: leasepb.Verdict_VERDICT_RESTART}
 			if rapid.IntRange(0, 2).Draw(t, "abort") == 0 {
 				d.Verdict = leasepb.Verdict_VERDICT_ABORT
 				d.Code = rapid.SampledFrom([]leasepb.Code{leasepb.Code_OK, leasepb.Code_LOCK_HELD, leasepb.Code_UNAVAILABLE}).Draw(t, "code")
@@ -984,7 +984,7 @@ func (w *world) finish() {
 		case d != nil && rapid.Bool().Draw(w.t, "commit"):
 			w.decide(d)
 		case w.pending(c) != nil:
-			w.decide(&leasepb.Decide{Transaction: c.id.transactionMessage(), Verdict: leasepb.Verdict_VERDICT_ABORT})
+			w.decide(&leasepb.Decide{Transaction: c.id.Message(), Verdict: leasepb.Verdict_VERDICT_ABORT})
 		}
 	}
 	for _, id := range w.leases {

@@ -39,11 +39,13 @@ type TransactionID struct {
 	HomeHash, Number uint64
 }
 
-func transactionIDOf(m *leasepb.TransactionID) TransactionID {
+// TransactionIDOf returns the id in a message, or the zero id for nil.
+func TransactionIDOf(m *leasepb.TransactionID) TransactionID {
 	return TransactionID{HomeHash: m.GetHomeHash(), Number: m.GetNumber()}
 }
 
-func (t TransactionID) transactionMessage() *leasepb.TransactionID {
+// Message is the opposite of TransactionIDOf.
+func (t TransactionID) Message() *leasepb.TransactionID {
 	return &leasepb.TransactionID{HomeHash: t.HomeHash, Number: t.Number}
 }
 
@@ -169,7 +171,7 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 		}
 	}
 	result := resultQueued(l, a.cmd.Attempt)
-	result.Transaction = t.id().transactionMessage()
+	result.Transaction = t.id().Message()
 	return result
 }
 
@@ -214,7 +216,7 @@ func (s *State) joinTransaction(a *acquireContext, t *transaction) *leasepb.Resu
 	}
 	s.transactions.Set(&both)
 	result := resultQueued(a.lease, a.cmd.Attempt)
-	result.Transaction = t.id().transactionMessage()
+	result.Transaction = t.id().Message()
 	return result
 }
 

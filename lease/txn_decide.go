@@ -27,7 +27,7 @@ func (decide) isLeaderOnly() bool { return true }
 func (cmd decide) ownership(s *State) ownership { return s.ownershipOf(cmd.Transaction.HomeHash) }
 
 func (cmd decide) apply(s *State) *leasepb.Result {
-	t := s.transaction(transactionIDOf(cmd.Transaction))
+	t := s.transaction(TransactionIDOf(cmd.Transaction))
 	if t == nil || !t.isPending() {
 		return refuseWith(leasepb.Code_DROPPED, "the transaction was decided before")
 	}
@@ -64,7 +64,7 @@ func (s *State) restartTransaction(l *lease, t *transaction, of trackedAttempts)
 	}
 	s.removePendingTransaction(l, t)
 	s.addPendingTransaction(l, &again)
-	return &leasepb.Result{Transaction: again.id().transactionMessage()}
+	return &leasepb.Result{Transaction: again.id().Message()}
 }
 
 // restartTransactions restarts transactions in their order, each once.

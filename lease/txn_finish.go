@@ -21,7 +21,7 @@ func (cmd finish) validate() string {
 func (cmd finish) ownership(s *State) ownership { return s.ownershipOfNamespace(cmd.Namespace) }
 
 func (cmd finish) apply(s *State) *leasepb.Result {
-	id, t := IDFromBytes(cmd.Lease), transactionIDOf(cmd.Transaction)
+	id, t := IDFromBytes(cmd.Lease), TransactionIDOf(cmd.Transaction)
 	l := s.leaseRecord(id)
 	if s.OwnsHash(t.HomeHash) {
 		if own := s.transaction(t); own != nil && own.isPending() {
@@ -32,18 +32,8 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 		return &leasepb.Result{} // a repeat, or the lease was dropped
 	}
 	l = s.mutableLease(l)
-	var mine []*intent
-	for x := range s.intentsOf(id, cmd.Namespace) {
-		if x.transactionID == t {
-			mine = append(mine, x)
-		}
-	}
-	var queued []*queuedRequest
-	for r := range s.queuedRequestsOf(l, cmd.Namespace) {
-		if r.transactionID == t {
-			queued = append(queued, r)
-		}
-	}
+	mine := slices.DeleteFunc(slices.Collect(s.intentsOf(id, cmd.Namespace)), func(x *intent) bool { return x.transactionID != t })
+	queued := slices.DeleteFunc(slices.Collect(s.queuedRequestsOf(l, cmd.Namespace)), func(r *queuedRequest) bool { return r.transactionID != t })
 	to := s.rememberedRecipients(trackedAttemptsOf(cmd.Recipients))
 	isHolder := false
 	for _, x := range mine {
@@ -67,7 +57,7 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 
 func (t *transaction) finishCommand(namespace string) *leasepb.Finish {
 	cmd := &leasepb.Finish{
-		Transaction: t.id().transactionMessage(), Lease: t.lease[:], Namespace: namespace, Commit: true, DecisionNumber: t.decisionNumber,
+		Transaction: t.id().Message(), Lease: t.lease[:], Namespace: namespace, Commit: true, DecisionNumber: t.decisionNumber,
 		Recipients: t.recipients.attemptMessages(),
 	}
 	for i, w := range t.requestedLocks {

@@ -134,7 +134,7 @@ func (cmd prepare) ownership(s *State) ownership {
 }
 
 func (cmd prepare) apply(s *State) *leasepb.Result {
-	a := acquireContext{cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: transactionIDOf(cmd.Transaction), leaseStays: cmd.LeaseStays}
+	a := acquireContext{cmd: cmd.Acquire, id: IDFromBytes(cmd.Acquire.Lease), transactionID: TransactionIDOf(cmd.Transaction), leaseStays: cmd.LeaseStays}
 	a.lease = s.liveLease(a.id)
 	if s.OwnsHash(a.id.HomeHash()) {
 		if t := s.transaction(a.transactionID); a.lease == nil || t == nil || !t.isPending() {
@@ -262,7 +262,7 @@ func (l *lockRecord) withoutIntent() *lockRecord {
 
 func refuseReserved(x *intent) *leasepb.Result {
 	r := refuseWith(leasepb.Code_RESERVED, "an unfinished transaction has an intent on the lock")
-	r.Transaction = x.transactionID.transactionMessage()
+	r.Transaction = x.transactionID.Message()
 	r.Lease = x.lease[:]
 	return r
 }
