@@ -128,7 +128,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 		return o.Result
 	}
 	w := l.waiting.enqueueRequest(now, o)
-	if w.intentResolver = l.participant.intentResolvers[transactionID(cmd.GetPrepare().GetTransaction())]; w.intentResolver != nil {
+	if w.intentResolver = l.participant.intentResolvers[lease.TransactionIDOf(cmd.GetPrepare().GetTransaction())]; w.intentResolver != nil {
 		if before := w.intentResolver.queuedPrepare; before != nil {
 			before.replaced = true
 			l.waiting.noteAbandoned(before)
@@ -152,7 +152,7 @@ func (l *shardLeader) blockOnIntent(now time.Duration, cmd *leasepb.Command, r *
 	if asks != nil {
 		h.reservedResult = &leasepb.Result{Code: leasepb.Code_RESERVED, Detail: r.Detail, BlockingLocks: l.reservedLocks(now, asks)}
 	}
-	return l.participant.blockRequest(now, transactionID(r.Transaction), lease.IDFromBytes(r.Lease), h, cmd.GetForceRelease() != nil || cmd.GetRelease() != nil)
+	return l.participant.blockRequest(now, lease.TransactionIDOf(r.Transaction), lease.IDFromBytes(r.Lease), h, cmd.GetForceRelease() != nil || cmd.GetRelease() != nil)
 }
 
 // reservedLocks returns the locks of an acquire that are reserved in this group by transactions.

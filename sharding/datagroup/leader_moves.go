@@ -2,6 +2,7 @@ package datagroup
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -58,11 +59,7 @@ func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) queryReply {
 // countInRanges counts the records in ranges. With q.MaxRecords it counts only the first part of
 // the ranges, as large as one move may take.
 func (s *Shard) countInRanges(q *shardpb.CountQuery) *shardpb.Count {
-	most := math.MaxInt
-	if q.MaxRecords > 0 {
-		most = int(q.MaxRecords)
-	}
-	p := s.State.NextMoveBatch(q.Ranges, most)
+	p := s.State.NextMoveBatch(q.Ranges, cmp.Or(int(q.MaxRecords), math.MaxInt))
 	return &shardpb.Count{Namespaces: uint64(p.NamespaceCount), Ranges: p.Ranges, Records: uint64(p.RecordCount)}
 }
 
@@ -108,13 +105,7 @@ func (l *shardLeader) followMove(now time.Duration, cmd *leasepb.Command) {
 
 // activatedRanges returns the ranges that a command activates, or nil.
 func activatedRanges(cmd *leasepb.Command) []*leasepb.HashRange {
-	switch op := cmd.Op.(type) {
-	case *leasepb.Command_Activate:
-		return op.Activate.Move.GetRanges()
-	case *leasepb.Command_Thaw:
-		return op.Thaw.Move.GetRanges()
-	}
-	return nil
+	return cmp.Or(cmd.GetActivate().GetMove(), cmd.GetThaw().GetMove()).GetRanges()
 }
 
 func sortedTransactions[V any](m map[lease.TransactionID]V) []lease.TransactionID {

@@ -237,7 +237,7 @@ func (d *transactionAttempt) queueInNamespace(now time.Duration, p *participantN
 func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time.Duration, waitForIntents bool) {
 	l := d.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-		Transaction: transactionMessage(d.transaction.ID), WaitForIntents: waitForIntents, LeaseStays: !d.transaction.OneShot,
+		Transaction: d.transaction.ID.Message(), WaitForIntents: waitForIntents, LeaseStays: !d.transaction.OneShot,
 		Acquire: &leasepb.Acquire{
 			Lease: d.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
 			Owner: d.transaction.Owner, OwnerOfLease: d.transaction.OwnerOfLease, Metadata: d.transaction.Metadata,
@@ -252,10 +252,6 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 			d.handleVote(now, p, answer)
 		}
 	})
-}
-
-func transactionMessage(t lease.TransactionID) *leasepb.TransactionID {
-	return &leasepb.TransactionID{HomeHash: t.HomeHash, Number: t.Number}
 }
 
 // handleVote handles a participant's answer, or nil if it did not reply in time.
@@ -368,7 +364,7 @@ func (d *transactionAttempt) proposeCommit() {
 func (d *transactionAttempt) proposeDecision(cmd *leasepb.Decide, next *roundPlan) {
 	l := d.leader
 	d.deciding, d.restartPlan, d.proposedVerdict, d.wakeAt, d.decidedAt = true, next, cmd.Verdict, 0, l.now
-	cmd.Transaction = transactionMessage(d.transaction.ID)
+	cmd.Transaction = d.transaction.ID.Message()
 	l.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: cmd}}, func(err error) {
 		switch {
 		case l.coordinator.transactionAttempts[d.transaction.ID] != d:
@@ -577,7 +573,7 @@ func splitTerminationAck(id lease.ID, namespace string, released []*leasepb.Gran
 func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome) {
 	var next *roundPlan
 	if op := cmd.GetDecide(); op != nil {
-		n := transactionID(op.Transaction)
+		n := lease.TransactionIDOf(op.Transaction)
 		if d := c.transactionAttempts[n]; d != nil {
 			next = d.restartPlan
 			c.leader.observePhase(phaseDecide, c.leader.now-d.decidedAt)

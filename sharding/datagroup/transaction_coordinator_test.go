@@ -186,7 +186,7 @@ func TestParticipantsAreAskedAllAtOnce(t *testing.T) {
 	if len(a.Acquire.Locks) != 1 || len(z.Acquire.Locks) != 2 || z.Acquire.Locks[0].Lock != "x" || z.Acquire.Locks[1].Lock != "y" {
 		t.Errorf("asked for %v and %v", a.Acquire.Locks, z.Acquire.Locks)
 	}
-	if id := transactionMessage(h.only().ID); id.Number != a.Transaction.Number || id.HomeHash != z.Transaction.HomeHash || a.Transaction.Number != z.Transaction.Number {
+	if id := h.only().ID.Message(); id.Number != a.Transaction.Number || id.HomeHash != z.Transaction.HomeHash || a.Transaction.Number != z.Transaction.Number {
 		t.Errorf("asked for %v and %v, want %v", a.Transaction, z.Transaction, id)
 	}
 	if a.Acquire.Attempt.Id == z.Acquire.Attempt.Id {

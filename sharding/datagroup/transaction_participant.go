@@ -285,7 +285,7 @@ func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, 
 // finishCommand returns the command that carries out the outcome of a transaction in a namespace.
 func finishCommand(id lease.TransactionID, of lease.ID, namespace string, o *shardpb.TransactionOutcome) *leasepb.Command {
 	finish := &leasepb.Finish{
-		Transaction: transactionMessage(id), Lease: of[:], Namespace: namespace,
+		Transaction: id.Message(), Lease: of[:], Namespace: namespace,
 		Commit: o.Outcome == shardpb.Outcome_OUTCOME_COMMITTED, DecisionNumber: o.Decision, Recipients: o.Recipients,
 	}
 	for _, lock := range o.Locks {
@@ -397,7 +397,7 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 	var of lease.ID // the lease with transactions that may have ended here
 	switch op := cmd.Op.(type) {
 	case *leasepb.Command_Prepare:
-		id, holder := transactionID(op.Prepare.Transaction), lease.IDFromBytes(op.Prepare.Acquire.Lease)
+		id, holder := lease.TransactionIDOf(op.Prepare.Transaction), lease.IDFromBytes(op.Prepare.Acquire.Lease)
 		if (o.Result.Code == leasepb.Code_OK || o.Result.Code == leasepb.Code_QUEUED) && !p.leader.shard.State.OwnsHash(id.HomeHash) {
 			p.ensureResolver(now, id, holder)
 		}
@@ -406,7 +406,7 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 		}
 		of = holder // an earlier round of the transaction was in the queue
 	case *leasepb.Command_Finish:
-		if w := p.intentResolvers[transactionID(op.Finish.Transaction)]; w != nil {
+		if w := p.intentResolvers[lease.TransactionIDOf(op.Finish.Transaction)]; w != nil {
 			p.unblockIfSettled(now, w)
 		}
 		return
@@ -438,10 +438,6 @@ func (p *participant) unblockSettled(now time.Duration, some []*intentResolver) 
 	}
 }
 
-func transactionID(m *leasepb.TransactionID) lease.TransactionID {
-	return lease.TransactionID{HomeHash: m.GetHomeHash(), Number: m.GetNumber()}
-}
-
 // answerStatusQuery returns the outcome of a transaction that has its home in this group
 // (R12). Like every query it needs a confirmed leader, so the state contains every outcome
 // that a client was told.
@@ -457,7 +453,7 @@ func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) queryReply 
 	d := c.transactionAttempts[id]
 	if d == nil { // no attempt coordinates it
 		c.leader.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: &leasepb.Decide{
-			Transaction: transactionMessage(t.ID), Verdict: leasepb.Verdict_VERDICT_ABORT,
+			Transaction: t.ID.Message(), Verdict: leasepb.Verdict_VERDICT_ABORT,
 		}}}, func(error) {})
 	} else if q.Abort && !d.deciding {
 		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, Detail: WithdrawnDetail}, nil)

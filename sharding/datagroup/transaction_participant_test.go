@@ -29,7 +29,7 @@ func (h *homeRig) prepare(n byte, number uint64, lock string, wait time.Duration
 func (h *homeRig) preparing(n byte, number uint64, lock string, wait time.Duration, patient bool) *leasepb.Command {
 	id := h.remoteLeaseID(n)
 	return &leasepb.Command{Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
-		Transaction: transactionMessage(h.transactionOf(n, number)), WaitForIntents: patient,
+		Transaction: h.transactionOf(n, number).Message(), WaitForIntents: patient,
 		Acquire: &leasepb.Acquire{
 			Lease: id[:], Attempt: h.attempt(selfBoot), WaitMs: wait.Milliseconds(),
 			Locks: []*leasepb.LockRequest{{Namespace: "jobs", Lock: lock, Permits: 1}},
@@ -50,7 +50,7 @@ func (h *homeRig) reserves(n byte, number uint64, lock string) uint64 {
 // finish sends the outcome of a transaction: with a token it is committed, with 0 aborted.
 func (h *homeRig) finish(n byte, number uint64, lock string, token uint64) {
 	id := h.remoteLeaseID(n)
-	op := &leasepb.Finish{Transaction: transactionMessage(h.transactionOf(n, number)), Lease: id[:], Namespace: "jobs", Commit: token != 0, DecisionNumber: 40}
+	op := &leasepb.Finish{Transaction: h.transactionOf(n, number).Message(), Lease: id[:], Namespace: "jobs", Commit: token != 0, DecisionNumber: 40}
 	if op.Commit {
 		op.Locks = []*leasepb.PreparedLock{{Namespace: "jobs", Lock: lock, Token: token}}
 	}
