@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"lockd/api"
@@ -47,28 +48,21 @@ const (
 func (r *Router) awaitAdoption(ctx context.Context, index uint64) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
 	defer cancel()
-	nodes := r.core.Topology().Nodes
-	adopted := make([]bool, len(nodes))
-	forEachParallel(len(nodes), func(i int) {
-		for r.askNode(ctx, consensus.NodeID(nodes[i].Id), routing.SystemGroup).GetIndex() < index {
+	names = mapParallel(r.core.Topology().Nodes, func(n *shardpb.Node) string {
+		for r.askNode(ctx, consensus.NodeID(n.Id), routing.SystemGroup).GetIndex() < index {
 			if !pause(ctx, nil, adoptionPoll) {
-				return
+				return ""
 			}
 		}
-		adopted[i] = true
+		return n.Name
 	})
-	for i, n := range nodes {
-		if adopted[i] {
-			names = append(names, n.Name)
-		}
-	}
-	return names
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
 // askNode returns what a node knows of the cluster and of a group, or nil if it does not answer.
 func (r *Router) askNode(ctx context.Context, id consensus.NodeID, group consensus.GroupID) *shardpb.Adopted {
 	if id == r.core.Self {
-		return newAdopted(r.core.Topology().SystemLogIndex, r.core.LocalReplica(group))
+		return r.core.newAdopted(r.core.LocalReplica(group))
 	}
 	answers := make(chan *shardpb.Adopted, 1)
 	question := &shardpb.Request{Group: uint64(group), Ask: &shardpb.Request_Adopted{Adopted: &shardpb.AdoptedQuery{}}}
@@ -90,8 +84,11 @@ func (r *Router) askNode(ctx context.Context, id consensus.NodeID, group consens
 }
 
 // newAdopted returns the answer to an AdoptedQuery. replica is that of the group, or nil.
-func newAdopted(index uint64, replica routing.GroupClient) *shardpb.Adopted {
-	a := &shardpb.Adopted{Index: index}
+func (c *Core) newAdopted(replica routing.GroupClient) *shardpb.Adopted {
+	a := &shardpb.Adopted{}
+	if t := c.Topology(); t != nil {
+		a.Index = t.SystemLogIndex
+	}
 	if replica != nil {
 		a.Voters = routing.NodeNumbers(replica.Status().Voters)
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -126,11 +127,8 @@ func (b *clusterBackup) askAllGroups(ctx context.Context, step shardpb.BackupSte
 		asked.Go(func() { parts[i], errs[i] = b.askGroup(ctx, g, step, 0) })
 	}
 	asked.Wait()
-	quiet = true
-	for _, p := range parts {
-		quiet = quiet && p.GetNoCommitPending()
-	}
-	return quiet, errors.Join(errs...)
+	isCommitting := func(p *shardpb.BackupChunk) bool { return !p.GetNoCommitPending() }
+	return !slices.ContainsFunc(parts, isCommitting), errors.Join(errs...)
 }
 
 func (b *clusterBackup) askGroup(ctx context.Context, group uint64, step shardpb.BackupStep, seq uint64) (*shardpb.BackupChunk, error) {

@@ -277,31 +277,21 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 	}
 	limit, cancel := context.WithTimeout(ctx, leaderTransferTimeout)
 	defer cancel()
-	look, again := time.Tick(routing.RetryPause), time.Tick(leaderTransferRetry)
 	refused := fmt.Sprintf("it does not do so within %s", leaderTransferTimeout)
-	for asked := false; ; {
-		if r.knownLeader(g.Status()) == to {
-			return nil
-		}
-		if !asked {
-			asked = true
+	for askAt := r.core.Now(); r.knownLeader(g.Status()) != to; {
+		if now := r.core.Now(); now >= askAt {
+			askAt = now + leaderTransferRetry
 			applied, err := queryGroup[*shardpb.SystemApplied](limit, r, id, &shardpb.TransferLeaderQuery{Node: uint64(to)})
 			if err != nil && limit.Err() == nil {
 				return err
 			}
 			refused = cmp.Or(applied.GetRefused(), refused)
 		}
-		select {
-		case <-look:
-		case <-again:
-			asked = false
-		case <-limit.Done():
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			return &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s does not take over group %d: %s", node, group, refused)}
+		if !pause(limit, nil, routing.RetryPause) {
+			return cmp.Or[error](ctx.Err(), &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s does not take over group %d: %s", node, group, refused)})
 		}
 	}
+	return nil
 }
 
 // QueueChange implements the Service of the REST API. It refuses to remove a node if a

@@ -48,12 +48,12 @@ const lookWithin = 500 * time.Millisecond
 func (r *Router) inTheWay(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
 	ctx, cancel := context.WithTimeout(ctx, lookWithin)
 	defer cancel()
-	views := make([]*leasepb.LockView, len(a.Locks))
-	forEachParallel(len(a.Locks), func(i int) {
-		q := &shardpb.LockQuery{Namespace: a.Locks[i].Namespace, Lock: a.Locks[i].Lock, Lease: a.Lease}
-		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && stands(v, a.Locks[i]) {
-			views[i] = v
+	views := mapParallel(a.Locks, func(l *leasepb.LockRequest) *leasepb.LockView {
+		q := &shardpb.LockQuery{Namespace: l.Namespace, Lock: l.Lock, Lease: a.Lease}
+		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && stands(v, l) {
+			return v
 		}
+		return nil
 	})
 	return slices.DeleteFunc(views, func(v *leasepb.LockView) bool { return v == nil })
 }

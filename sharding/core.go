@@ -212,18 +212,39 @@ func (c *Core) LinkClosed(boot uint64) { c.processLinks.LinkClosed(boot) }
 // of a group, or nil. reply is called once, now or later. cancel, if not nil, tells that
 // the caller no longer waits, or with linkLost that its link is lost.
 func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupID) routing.GroupClient, payload []byte, reply func([]byte)) (cancel func(linkLost bool)) {
-	var adoptedIndex uint64
-	if t := c.Topology(); t != nil {
-		adoptedIndex = t.SystemLogIndex
-	}
-	return serve(from, adoptedIndex, func(id consensus.GroupID) (routing.GroupClient, *datagroup.Shard) {
-		g := replica(id)
-		sh := c.FindShard(id)
-		if g == nil || sh == nil && id != routing.SystemGroup {
-			return nil, nil
+	req, query, err := routing.DecodeRequest(payload)
+	id, command := consensus.GroupID(req.GetGroup()), req.GetCommand()
+	// A newer node can send a command that this version cannot decode. In the log, such a command
+	// would stop every replica, at each start again.
+	if err == nil && query == nil {
+		if err = checkCommand(from, id, command); err != nil {
+			err = fmt.Errorf("%w: %w", routing.ErrMalformed, err)
 		}
-		return g, sh
-	}, payload, reply)
+	}
+	g, sh := replica(id), c.FindShard(id)
+	if sh == nil && id != routing.SystemGroup {
+		g = nil // AdoptTopology is starting or stopping the replica
+	}
+	answered := func(answer proto.Message, err error) { reply(routing.EncodeAnswer(answer, err)) }
+	switch _, asksAdopted := query.(*shardpb.AdoptedQuery); {
+	case err != nil:
+		answered(nil, err)
+	case asksAdopted:
+		answered(c.newAdopted(g), nil)
+	case g == nil:
+		answered(nil, consensus.ErrNoGroup)
+	case sh != nil && query == nil:
+		return sh.ServeCommand(g, command, req.Term, answered)
+	default:
+		call := &routing.ReplicaCall{Replica: g, Answered: answered}
+		if query != nil {
+			routing.QueryReplica(g, query, call.Applied)
+		} else {
+			g.Propose(consensus.Proposal{Data: command, RequiredTerm: req.Term, Done: call.Applied})
+		}
+		return func(linkLost bool) { call.Cancel(linkLost, nil) }
+	}
+	return nil
 }
 
 // FindShard returns the state machine of this node's replica of a data group, or nil.
@@ -245,43 +266,6 @@ func (c *Core) NewIntroduction(me *shardpb.Node) *routing.LeaderRequest {
 	return c.NewLeaderRequest(routing.SystemGroup, &routing.QueryRequest{Command: shardpb.MustMarshal(&shardpb.SystemCommand{
 		Op: &shardpb.SystemCommand_RegisterNode{RegisterNode: &shardpb.RegisterNode{Node: me}},
 	})})
-}
-
-// serve answers a request of the node from. adoptedIndex is that of this node's adopted topology.
-func serve(from consensus.NodeID, adoptedIndex uint64, replica func(consensus.GroupID) (routing.GroupClient, *datagroup.Shard), payload []byte, reply func([]byte)) (cancel func(linkLost bool)) {
-	req, query, err := routing.DecodeRequest(payload)
-	id, command := consensus.GroupID(req.GetGroup()), req.GetCommand()
-	// A newer node can send a command that this version cannot decode. In the log, such a command
-	// would stop every replica, at each start again.
-	if err == nil && query == nil {
-		if err = checkCommand(from, id, command); err != nil {
-			err = fmt.Errorf("%w: %w", routing.ErrMalformed, err)
-		}
-	}
-	if err != nil {
-		reply(routing.EncodeAnswer(nil, err))
-		return nil
-	}
-	g, sh := replica(id)
-	if _, ok := query.(*shardpb.AdoptedQuery); ok {
-		reply(routing.EncodeAnswer(newAdopted(adoptedIndex, g), nil))
-		return nil
-	}
-	if g == nil {
-		reply(routing.EncodeAnswer(nil, consensus.ErrNoGroup))
-		return nil
-	}
-	answered := func(answer proto.Message, err error) { reply(routing.EncodeAnswer(answer, err)) }
-	if sh != nil && query == nil {
-		return sh.ServeCommand(g, command, req.Term, answered)
-	}
-	c := &routing.ReplicaCall{Replica: g, Answered: answered}
-	if query != nil {
-		routing.QueryReplica(g, query, c.Applied)
-	} else {
-		g.Propose(consensus.Proposal{Data: command, RequiredTerm: req.Term, Done: c.Applied})
-	}
-	return func(linkLost bool) { c.Cancel(linkLost, nil) }
 }
 
 func checkCommand(from consensus.NodeID, group consensus.GroupID, command []byte) error {

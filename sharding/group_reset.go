@@ -55,9 +55,8 @@ func longestPossibleTTL(t *routing.Topology) time.Duration {
 func (r *Router) checkLost(ctx context.Context, t *routing.Topology, req api.GroupReset) (up []uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, routing.LeaderTimeout)
 	defer cancel()
-	answers := make([]*shardpb.Adopted, len(t.Nodes))
-	forEachParallel(len(t.Nodes), func(i int) {
-		answers[i] = r.askNode(ctx, consensus.NodeID(t.Nodes[i].Id), consensus.GroupID(req.Group))
+	answers := mapParallel(t.Nodes, func(n *shardpb.Node) *shardpb.Adopted {
+		return r.askNode(ctx, consensus.NodeID(n.Id), consensus.GroupID(req.Group))
 	})
 	replicas := t.Group(consensus.GroupID(req.Group)).GetReplicas()
 	hasReplica := slices.ContainsFunc(answers, func(a *shardpb.Adopted) bool { return len(a.GetVoters()) > 0 })

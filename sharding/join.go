@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -243,13 +244,9 @@ func (c *Core) encodeJoinReply(newcomer *shardpb.Node, id uint64) (encoded []byt
 		}
 		reply.Authorities = t.AccessPolicy.Authorities
 	}
-	for _, m := range t.Nodes {
-		if m.Id != id {
-			reply.Nodes = append(reply.Nodes, m)
-		}
-	}
 	newcomer.Id = id
-	reply.Nodes = append(reply.Nodes, newcomer)
+	others := slices.DeleteFunc(slices.Clone(t.Nodes), func(n *shardpb.Node) bool { return n.Id == id })
+	reply.Nodes = append(others, newcomer)
 	return shardpb.MustMarshal(reply), nil
 }
 

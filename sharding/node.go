@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -166,19 +168,17 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
-	ctx, stop := context.WithCancel(context.Background())
-	n.stop = stop
 	n.Router = newRouter(core)
 	voters := core.FirstSystemVoters()
 	if cluster != "" || !slices.Contains(voters, core.Self) {
 		voters = nil // the group adds this node to itself
 	}
 	if _, err := n.raftNode.StartReplica(routing.SystemGroup, consensus.NewReplicaID(core.Self, 0), voters, core.NewSystemMachine()); err != nil {
-		stop()
 		n.raftNode.Close()
 		return nil, err
 	}
 	started.Store(n.raftNode)
+	ctx, n.stop = context.WithCancel(context.Background())
 	n.signalStopping = sync.OnceFunc(func() { close(n.stopping) })
 	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
@@ -209,16 +209,9 @@ var errRemoved = errors.New("this node was removed from the cluster: to be part 
 
 // checkData returns an error if the store's data must not be used any more.
 func checkData(cfg *Config) error {
-	for _, refused := range []struct {
-		key string
-		err error
-	}{{retiredKey, errRemoved}, {restoringKey, errHalfRestored}} {
-		record, err := cfg.Store.NodeRecord(refused.key)
-		if err != nil {
-			return err
-		}
-		if len(record) > 0 {
-			return refused.err
+	for key, refusal := range map[string]error{retiredKey: errRemoved, restoringKey: errHalfRestored} {
+		if record, err := cfg.Store.NodeRecord(key); err != nil || len(record) > 0 {
+			return cmp.Or(err, refusal)
 		}
 	}
 	return nil
@@ -273,19 +266,24 @@ func runningGroup(raft *consensus.Node, id consensus.GroupID) routing.GroupClien
 	return nil
 }
 
-// followTopology adopts each new topology of the system group until the node stops.
-func (n *Node) followTopology(ctx context.Context) {
-	for {
-		t, changed := n.core.adoption.learnedTopology.Watch()
-		if t != nil {
-			if err := n.adoptTopology(t); err != nil && !errors.Is(err, consensus.ErrStopped) {
-				n.cfg.Fatal(err)
+// topologies yields the topology of a cache until ctx ends: at once if there is one, after each change,
+// and again when it has not changed for repeatAfter.
+func topologies(ctx context.Context, cache *routing.TopologyCache, repeatAfter time.Duration) iter.Seq[*routing.Topology] {
+	return func(yield func(*routing.Topology) bool) {
+		for {
+			t, changed := cache.Watch()
+			if t != nil && !yield(t) || !pause(ctx, changed, repeatAfter) {
 				return
 			}
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+	}
+}
+
+// followTopology adopts each new topology of the system group until the node stops.
+func (n *Node) followTopology(ctx context.Context) {
+	for t := range topologies(ctx, n.core.adoption.learnedTopology, math.MaxInt64) {
+		if err := n.adoptTopology(t); err != nil && !errors.Is(err, consensus.ErrStopped) {
+			n.cfg.Fatal(err)
 			return
 		}
 	}

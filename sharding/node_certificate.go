@@ -240,15 +240,10 @@ func issueNodeCertificate(t *routing.Topology, node uint64, public []byte, hosts
 
 // keepCertificate follows the authorities of the cluster until the node stops.
 func (n *Node) keepCertificate(ctx context.Context) {
-	for {
-		t, changed := n.core.adoption.learnedTopology.Watch()
-		if t != nil {
-			if err := n.certificateKeeper.follow(t, uint64(n.core.Self)); err != nil {
-				n.cfg.Logger.Error().Err(err).Time("expires", n.certificateKeeper.certificates.ExpiresAt()).Msg("cannot renew the certificate of this node")
-			}
-		}
-		if !pause(ctx, changed, min(certificateCheckPause, n.certificateKeeper.config.Lifetime/10)) {
-			return
+	k := n.certificateKeeper
+	for t := range topologies(ctx, n.core.adoption.learnedTopology, min(certificateCheckPause, k.config.Lifetime/10)) {
+		if err := k.follow(t, uint64(n.core.Self)); err != nil {
+			n.cfg.Logger.Error().Err(err).Time("expires", k.certificates.ExpiresAt()).Msg("cannot renew the certificate of this node")
 		}
 	}
 }

@@ -27,13 +27,9 @@ type catchUpGoals struct {
 
 // collectGoals asks the leaders until all of them have answered.
 func (n *Node) collectGoals(ctx context.Context) {
-	for {
-		t, changed := n.core.AdoptedTopology.Watch()
-		if t != nil && n.askForGoals(ctx, n.hostedGroups(t)) {
+	for t := range topologies(ctx, n.core.AdoptedTopology, routing.RetryPause) {
+		if n.askForGoals(ctx, n.hostedGroups(t)) {
 			n.catchUpGoals.allAnswered.Store(true)
-			return
-		}
-		if !pause(ctx, changed, routing.RetryPause) {
 			return
 		}
 	}

@@ -22,13 +22,20 @@ func TestUnreadableCommandIsNotProposed(t *testing.T) {
 		g := &refusingGroup{}
 		raw := shardpb.MustMarshal(&shardpb.Request{Group: uint64(id), Term: 1, Ask: &shardpb.Request_Command{Command: unknown}})
 		var err error
-		serve(2, 0, func(consensus.GroupID) (routing.GroupClient, *datagroup.Shard) { return g, nil }, raw, func(answer []byte) {
+		coreWithShard(newLoopback().Shard).ServeRequest(2, func(consensus.GroupID) routing.GroupClient { return g }, raw, func(answer []byte) {
 			_, err = routing.DecodeAnswer(id, answer)
 		})
 		if !errors.Is(err, routing.ErrMalformed) || g.proposals != 0 {
 			t.Errorf("group %d answered %v, %d entries proposed", id, err, g.proposals)
 		}
 	}
+}
+
+// coreWithShard returns a Core with a replica of group 1.
+func coreWithShard(sh *datagroup.Shard) *Core {
+	c := NewCore(CoreConfig{})
+	c.shards.Store(&map[consensus.GroupID]*datagroup.Shard{1: sh})
+	return c
 }
 
 type refusingGroup struct {
@@ -115,11 +122,11 @@ func FuzzRequest(f *testing.F) {
 		r := newLoopback()
 		r.Propose(consensus.Proposal{Data: shardpb.MustMarshal(oneShot("jobs", "l", time.Minute, 0)), Done: func(any, error) {}})
 		answers := 0
-		cancel := serve(2, 0, func(id consensus.GroupID) (routing.GroupClient, *datagroup.Shard) {
+		cancel := coreWithShard(r.Shard).ServeRequest(2, func(id consensus.GroupID) routing.GroupClient {
 			if id != 1 {
-				return nil, nil
+				return nil
 			}
-			return r, r.Shard
+			return r
 		}, raw, func(answer []byte) {
 			answers++
 			if _, err := routing.DecodeAnswer(1, answer); err != nil && errors.Is(err, routing.ErrMalformed) {

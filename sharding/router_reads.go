@@ -48,17 +48,15 @@ func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.Lock
 func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
 	staleFor := g.SinceLastContact()
 	var view *leasepb.LockView
-	var err error
-	answered := make(chan struct{})
-	c := &routing.ReplicaCall{Answered: func(answer proto.Message, failure error) {
-		if err = failure; err == nil {
-			view = answer.(*leasepb.LockView)
-		}
-		close(answered)
+	answered := make(chan error, 1)
+	c := &routing.ReplicaCall{Answered: func(answer proto.Message, err error) {
+		view, _ = answer.(*leasepb.LockView)
+		answered <- err
 	}}
 	g.QueryStale(datagroup.StaleLockQuery{Namespace: read.Namespace, Lock: read.Lock}, c.Applied)
+	var err error
 	select {
-	case <-answered:
+	case err = <-answered:
 	case <-time.After(routing.AnswerTimeout):
 		return nil, 0, routing.ErrNoAnswer
 	case <-ctx.Done():
@@ -117,8 +115,7 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 		of         *leasepb.LeaseView
 		group      consensus.GroupID
 		namespaces []string // of the group
-		locks      []*leasepb.Grant
-		err        error
+		answer     *leasepb.LeaseView
 	}
 	var remoteReads []*remoteRead
 	for _, v := range leases {
@@ -133,23 +130,21 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 			remoteReads[from+at].namespaces = append(remoteReads[from+at].namespaces, namespace)
 		}
 	}
-	forEachParallel(len(remoteReads), func(i int) {
-		s := remoteReads[i]
-		var there *leasepb.LeaseView
-		there, s.err = queryNamespace[*leasepb.LeaseView](ctx, r, s.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: s.of.Lease, Namespaces: s.namespaces})
-		s.locks = there.GetLocks()
+	errs := mapParallel(remoteReads, func(s *remoteRead) (err error) {
+		s.answer, err = queryNamespace[*leasepb.LeaseView](ctx, r, s.namespaces[0], &shardpb.RemoteLeaseQuery{Lease: s.of.Lease, Namespaces: s.namespaces})
+		return err
 	})
-	for _, s := range remoteReads {
-		if s.err != nil {
-			return nil, fmt.Errorf("read the lease's locks in group %d: %w", s.group, s.err)
+	for i, s := range remoteReads {
+		if errs[i] != nil {
+			return nil, fmt.Errorf("read the lease's locks in group %d: %w", s.group, errs[i])
 		}
-		s.of.Locks = append(s.of.Locks, s.locks...)
+		s.of.Locks = append(s.of.Locks, s.answer.GetLocks()...)
 	}
-	errs := make([]error, len(leases))
-	forEachParallel(len(leases), func(i int) {
-		if len(leases[i].RemoteNamespaces) > 0 {
-			_, errs[i] = r.readHomeLease(ctx, lease.IDFromBytes(leases[i].Lease))
+	errs = mapParallel(leases, func(v *leasepb.LeaseView) (err error) {
+		if len(v.RemoteNamespaces) > 0 {
+			_, err = r.readHomeLease(ctx, lease.IDFromBytes(v.Lease))
 		}
+		return err
 	})
 	for i, v := range leases {
 		switch {
@@ -170,18 +165,21 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 // maxParallelQueries is the maximum number of queries that one request sends at the same time.
 const maxParallelQueries = 32
 
-// forEachParallel calls f with 0 to n-1, up to maxParallelQueries at the same time.
-func forEachParallel(n int, f func(i int)) {
+// mapParallel returns the results of f for all items, in their order. Up to maxParallelQueries calls
+// run at the same time.
+func mapParallel[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
 	var next atomic.Int64
 	var asking sync.WaitGroup
-	for range min(n, maxParallelQueries) {
+	for range min(len(items), maxParallelQueries) {
 		asking.Go(func() {
-			for i := next.Add(1) - 1; i < int64(n); i = next.Add(1) - 1 {
-				f(int(i))
+			for i := next.Add(1) - 1; i < int64(len(items)); i = next.Add(1) - 1 {
+				results[i] = f(items[i])
 			}
 		})
 	}
 	asking.Wait()
+	return results
 }
 
 // ListLocks implements the Service of the REST API.
@@ -244,31 +242,34 @@ func (r *Router) ListTransactions(ctx context.Context) (v api.Transactions, err 
 	if err != nil {
 		return v, err
 	}
-	// During a move, two groups can return the same transaction.
-	sameID := func(a, b *shardpb.InFlightTransaction) bool { return a.Home == b.Home && a.Number == b.Number }
-	var transactions []*shardpb.InFlightTransaction
-	var intents []*shardpb.InDoubt
+	var all shardpb.InFlight
 	for _, part := range parts {
-		transactions = append(transactions, part.Transactions...)
-		intents = append(intents, part.Intents...)
+		all.Transactions = append(all.Transactions, part.Transactions...)
+		all.Intents = append(all.Intents, part.Intents...)
 	}
-	slices.SortFunc(transactions, func(a, b *shardpb.InFlightTransaction) int {
+	byID := func(a, b *shardpb.InFlightTransaction) int {
 		return cmp.Or(cmp.Compare(a.Home, b.Home), cmp.Compare(a.Number, b.Number))
-	})
-	slices.SortFunc(intents, func(a, b *shardpb.InDoubt) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
-	})
-	for _, t := range slices.CompactFunc(transactions, sameID) {
+	}
+	for _, t := range sortDistinct(all.Transactions, byID) {
 		v.Transactions = append(v.Transactions, transactionView(t))
 	}
-	sameLock := func(a, b *shardpb.InDoubt) bool { return a.Namespace == b.Namespace && a.Lock == b.Lock }
-	for _, intent := range slices.CompactFunc(intents, sameLock) {
+	byLock := func(a, b *shardpb.InDoubt) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
+	}
+	for _, intent := range sortDistinct(all.Intents, byLock) {
 		v.Intents = append(v.Intents, api.Intent{
 			Transaction: transactionName(intent.Home, intent.Number), LeaseID: lease.IDFromBytes(intent.Lease).String(),
 			LockName: api.LockName{Namespace: intent.Namespace, Lock: intent.Lock}, AgeMillis: knownAgeMillis(&intent.AgeMs),
 		})
 	}
 	return v, nil
+}
+
+// sortDistinct sorts the items of several groups, and keeps one of those that are equal: during a move,
+// two groups can return the same item.
+func sortDistinct[T any](items []T, compare func(a, b T) int) []T {
+	slices.SortFunc(items, compare)
+	return slices.CompactFunc(items, func(a, b T) bool { return compare(a, b) == 0 })
 }
 
 func transactionView(t *shardpb.InFlightTransaction) api.Transaction {
@@ -297,11 +298,9 @@ func knownAgeMillis(millis *int64) *int64 {
 
 func (r *Router) runNamespaceScans(ctx context.Context, query proto.Message) []*routing.NamespaceScan {
 	requests, scans := r.core.NewNamespaceScans(query)
-	forEachParallel(len(requests), func(i int) {
-		if err := r.runRequest(ctx, requests[i]); err != nil {
-			scans[i].Err = err
-		}
-	})
+	for i, err := range mapParallel(requests, func(e *routing.LeaderRequest) error { return r.runRequest(ctx, e) }) {
+		scans[i].Err = cmp.Or(err, scans[i].Err)
+	}
 	return scans
 }
 

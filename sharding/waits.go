@@ -32,7 +32,7 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	asking.Go(func() {
 		deadlocks, systemErr = queryGroup[*shardpb.Deadlocks](ctx, r, routing.SystemGroup, &shardpb.DeadlocksQuery{})
 	})
-	pages, missing, err := r.scanWaits(ctx, &shardpb.WaitsQuery{Limit: int64(limit)})
+	all, missing, err := r.scanWaits(ctx, &shardpb.WaitsQuery{Limit: int64(limit)})
 	asking.Wait()
 	if err != nil {
 		return v, false, err
@@ -40,17 +40,10 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	if systemErr != nil {
 		missing = append([]uint64{uint64(routing.SystemGroup)}, missing...)
 	}
-	v = api.Waits{Waits: []api.Wait{}, WaitsCount: new(int64), Deadlocks: [][]api.DeadlockedLease{}, MissingGroups: missing}
-	var waits []*leasepb.LockView
-	for _, p := range pages {
-		waits, more = append(waits, p.Locks...), more || p.More
-		*v.WaitsCount += p.WaitsCount
-	}
-	slices.SortFunc(waits, waitOrder)
-	waits = slices.CompactFunc(waits, func(a, b *leasepb.LockView) bool { return waitOrder(a, b) == 0 }) // a move can show a wait twice
-	if len(waits) > limit {
-		waits, more = waits[:limit], true
-	}
+	v = api.Waits{Waits: []api.Wait{}, WaitsCount: &all.WaitsCount, Deadlocks: [][]api.DeadlockedLease{}, MissingGroups: missing}
+	waits := sortDistinct(all.Locks, waitOrder)
+	more = all.More || len(waits) > limit
+	waits = waits[:min(len(waits), limit)]
 	r.addLastSigns(ctx, waits)
 	now := r.core.WallClock().UnixMilli()
 	for _, w := range waits {
@@ -62,9 +55,10 @@ func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bo
 	return v, more, nil
 }
 
-// scanWaits queries all groups. It returns an error only if none of them answers, else the ids
-// of those that do not.
-func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (pages []*shardpb.Page, missing []uint64, err error) {
+// scanWaits queries all groups, and joins their pages. It returns an error only if none of them answers,
+// else the ids of those that do not.
+func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (all *shardpb.Page, missing []uint64, err error) {
+	var pages []*shardpb.Page
 	for _, scan := range r.runNamespaceScans(ctx, q) {
 		answers, failed := routing.ScanAnswers[*shardpb.Page]([]*routing.NamespaceScan{scan})
 		if failed != nil {
@@ -72,10 +66,15 @@ func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (pages []
 		}
 		pages = append(pages, answers...)
 	}
-	if len(pages) > 0 {
-		err = nil
+	if len(pages) == 0 && err != nil {
+		return nil, nil, err
 	}
-	return pages, missing, err
+	all = &shardpb.Page{}
+	for _, p := range pages {
+		all.Locks, all.More = append(all.Locks, p.Locks...), all.More || p.More
+		all.WaitsCount += p.WaitsCount
+	}
+	return all, missing, nil
 }
 
 // addLastSigns adds the last signs of life of holders whose leases have their home in another
@@ -97,15 +96,17 @@ func (r *Router) addLastSigns(ctx context.Context, waits []*leasepb.LockView) {
 	ids = ids[:min(len(ids), maxHomeQueries)]
 	ctx, cancel := context.WithTimeout(ctx, homeQueryTime)
 	defer cancel()
-	forEachParallel(len(ids), func(i int) {
-		home, err := r.readHomeLease(ctx, ids[i])
-		if err != nil {
-			return
-		}
-		for _, h := range holders[ids[i]] {
-			h.HeardMs, h.ExpiresInMs = home.HeardMs, home.ExpiresInMs
-		}
+	homes := mapParallel(ids, func(id lease.ID) *leasepb.LeaseView {
+		home, _ := r.readHomeLease(ctx, id) // nil with an error
+		return home
 	})
+	for i, home := range homes {
+		if home != nil {
+			for _, h := range holders[ids[i]] {
+				h.HeardMs, h.ExpiresInMs = home.HeardMs, home.ExpiresInMs
+			}
+		}
+	}
 }
 
 func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
@@ -147,18 +148,14 @@ func (n *Node) watchDeadlocks(ctx context.Context) {
 			n.core.deadlocks.Store(nil)
 			continue
 		}
-		pages, _, err := n.scanWaits(ctx, &shardpb.WaitsQuery{Limit: maxDeadlockWaits, HoldersOnly: true})
+		all, _, err := n.scanWaits(ctx, &shardpb.WaitsQuery{Limit: maxDeadlockWaits, HoldersOnly: true})
 		if err != nil {
 			n.cfg.Logger.Debug().Err(err).Msg("cannot look for deadlocks")
 			continue // no group answers
 		}
-		var waits []*leasepb.LockView
-		for _, p := range pages {
-			waits = append(waits, p.Locks...)
-		}
-		found := findDeadlocks(earlier, waits)
+		found := findDeadlocks(earlier, all.Locks)
 		n.core.deadlocks.Store(&found)
-		earlier = waits
+		earlier = all.Locks
 	}
 }
 
