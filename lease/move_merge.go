@@ -116,6 +116,9 @@ func (u *moveMerge) mergeLeases() {
 			own.staysIdle = own.staysIdle || l.staysIdle
 			for _, f := range l.remoteNamespaces {
 				s.setRemoteNamespaces(own, addRemoteNamespaces(own.remoteNamespaces, f.decisionNumber, f.namespace))
+				if f.isClosed && s.format >= SessionFormat { // v0.2.0 opens it again
+					s.closeRemoteNamespace(l.id, f.namespace)
+				}
 			}
 		case own.isRemote:
 			whole := *l

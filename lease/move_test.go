@@ -447,6 +447,12 @@ func (w *world) merged(s, exported *State, cmd *leasepb.Command, o Outcome) {
 			w.t.Fatalf("after %v: lease %v is lost", cmd, l.id)
 		} else if !l.isRemote && now != nil && (now.isRemote || now.ttlMillis != l.ttlMillis || now.owner != l.owner) {
 			w.t.Fatalf("after %v: lease %v is another", cmd, l.id)
+		} else if l.isRemote && now != nil && now.isRemote {
+			for _, f := range l.remoteNamespaces {
+				if f.isClosed && slices.Contains(now.remoteNamespaces, remoteNamespace{namespace: f.namespace, decisionNumber: f.decisionNumber}) {
+					w.t.Fatalf("after %v: namespace %s is open again for lease %v", cmd, f.namespace, l.id) // R27
+				}
+			}
 		}
 		return true
 	})
