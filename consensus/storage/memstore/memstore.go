@@ -4,6 +4,7 @@ package memstore
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -34,13 +35,10 @@ type Store struct {
 	mu            sync.Mutex
 	failpointHook func(Failpoint) error
 	fatalError    error
-	currentImage  diskImage
-	durableImage  diskImage
-	// unsyncedChanges are the changes that currentImage has and durableImage has not, one
-	// for each commit.
-	unsyncedChanges []func(*diskImage)
-	snapshotFiles   map[snapshotFileID][]byte
-	peerCommits     map[uint64]storage.StoreCommitID // survives Crash
+	// images has the durable content, and then the content after each later commit.
+	images        []diskImage
+	snapshotFiles map[snapshotFileID][]byte
+	peerCommits   map[uint64]storage.StoreCommitID // survives Crash
 }
 
 var errClosed = errors.New("memstore: closed")
@@ -49,7 +47,8 @@ type snapshotFileID struct {
 	group, index, checksum uint64
 }
 
-// diskImage is the readable content of a disk.
+// diskImage is the readable content of a disk after one commit. Later images share its maps and
+// slices, so a change copies them first, or appends.
 type diskImage struct {
 	commitNumber uint64 // number of the last commit
 	groups       map[uint64]groupImage
@@ -65,9 +64,12 @@ var _ storage.Store = (*Store)(nil)
 
 // New returns an empty store.
 func New() *Store {
-	empty := Store{durableImage: diskImage{nodeRecords: make(map[string][]byte)}, peerCommits: make(map[uint64]storage.StoreCommitID)}
+	empty := Store{images: []diskImage{{nodeRecords: make(map[string][]byte)}}, peerCommits: make(map[uint64]storage.StoreCommitID)}
 	return empty.copyDurable()
 }
+
+func (s *Store) durableImage() *diskImage { return &s.images[0] }
+func (s *Store) currentImage() *diskImage { return &s.images[len(s.images)-1] }
 
 // InjectFaults makes the store call hook at every Failpoint. No lock is held, so a hook
 // that waits simulates a slow disk. An error of hook fails the operation, and except at
@@ -83,14 +85,14 @@ func (s *Store) InjectFaults(hook func(Failpoint) error) {
 func (s *Store) UnsyncedChanges() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.unsyncedChanges)
+	return len(s.images) - 1
 }
 
 // DurableState returns the state of a group that survives a crash.
 func (s *Store) DurableState(group uint64) storage.GroupState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.durableImage.groupState(group)
+	return s.durableImage().groupState(group)
 }
 
 // DurableTerm returns the term of the durable entry at index, 0 if there is none. known
@@ -98,7 +100,7 @@ func (s *Store) DurableState(group uint64) storage.GroupState {
 func (s *Store) DurableTerm(group, index uint64) (term uint64, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g := s.durableImage.groups[group]
+	g := s.durableImage().groups[group]
 	switch {
 	case index > g.state.LastIndex:
 		return 0, true
@@ -115,10 +117,7 @@ func (s *Store) Crash(kept int) *Store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fatalError = errClosed
-	for _, change := range s.unsyncedChanges[:min(kept, len(s.unsyncedChanges))] {
-		change(&s.durableImage)
-	}
-	s.unsyncedChanges = nil
+	s.images = []diskImage{s.images[min(kept, len(s.images)-1)]}
 	return s.copyDurable()
 }
 
@@ -131,26 +130,20 @@ func (s *Store) CopyDurable() *Store {
 }
 
 func (s *Store) copyDurable() *Store {
-	next := &Store{currentImage: s.durableImage.clone(), durableImage: s.durableImage.clone(), snapshotFiles: make(map[snapshotFileID][]byte), peerCommits: maps.Clone(s.peerCommits)}
-	for id, g := range next.currentImage.groups {
-		id := snapshotFileIDOf(id, g.state.Snapshot)
+	image, files := *s.durableImage(), make(map[snapshotFileID][]byte)
+	image.groups = make(map[uint64]groupImage)
+	for group, g := range s.durableImage().groups {
+		image.groups[group] = groupImage{g.state, slices.Clip(g.entries)} // both stores may append
+		id := snapshotFileIDOf(group, g.state.Snapshot)
 		if f, ok := s.snapshotFiles[id]; ok {
-			next.snapshotFiles[id] = f
+			files[id] = f
 		}
 	}
-	return next
+	return &Store{images: []diskImage{image}, snapshotFiles: files, peerCommits: maps.Clone(s.peerCommits)}
 }
 
 func snapshotFileIDOf(group uint64, meta storage.SnapshotMeta) snapshotFileID {
 	return snapshotFileID{group, meta.Index, meta.Checksum}
-}
-
-func (m *diskImage) clone() diskImage {
-	c := diskImage{commitNumber: m.commitNumber, groups: make(map[uint64]groupImage), nodeRecords: maps.Clone(m.nodeRecords)}
-	for id, g := range m.groups {
-		c.groups[id] = groupImage{state: g.state, entries: slices.Clone(g.entries)}
-	}
-	return c
 }
 
 // reachFailpoint calls the hook. It returns an error if the operation must fail.
@@ -162,47 +155,49 @@ func (s *Store) reachFailpoint(op Failpoint) error {
 		return failed
 	}
 	err := hook(op)
-	if err != nil && op != BeforeRead {
-		return s.failPermanently(err)
+	if err == nil || op == BeforeRead {
+		return err
 	}
-	return err
-}
-
-func (s *Store) failPermanently(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.fatalError == nil {
-		s.fatalError = fmt.Errorf("memstore: %w", err)
-	}
+	s.fatalError = cmp.Or(s.fatalError, fmt.Errorf("memstore: %w", err))
 	return s.fatalError
 }
 
-// applyChange makes a change to currentImage, and if sync is set also makes it and all
-// earlier ones durable.
-func (s *Store) applyChange(write func(*diskImage), sync bool) error {
-	f := func(m *diskImage) {
-		m.commitNumber++
-		write(m)
+// commit adds an image with a change, and if sync is set also makes it durable. change runs with the
+// lock held. Its error refuses this write and all later ones.
+func (s *Store) commit(sync bool, change func(*diskImage) error) error {
+	if err := s.reachFailpoint(BeforeWrite); err != nil {
+		return err
 	}
-	s.mu.Lock()
-	f(&s.currentImage)
-	s.unsyncedChanges = append(s.unsyncedChanges, f)
-	s.mu.Unlock()
-	if !sync {
-		return nil
+	if err := s.addImage(change); err != nil || !sync {
+		return err
 	}
 	if err := s.reachFailpoint(BeforeSync); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.fatalError != nil { // Crash was called while the hook waited
+	if s.fatalError == nil { // else Crash was called while the hook waited
+		s.images = slices.Delete(s.images, 0, len(s.images)-1)
+		s.removeUnusedFiles()
+	}
+	return s.fatalError
+}
+
+func (s *Store) addImage(change func(*diskImage) error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.fatalError != nil {
 		return s.fatalError
 	}
-	for _, f := range s.unsyncedChanges {
-		f(&s.durableImage)
+	last := s.currentImage()
+	next := diskImage{last.commitNumber + 1, maps.Clone(last.groups), last.nodeRecords}
+	if err := change(&next); err != nil {
+		s.fatalError = fmt.Errorf("memstore: write refused: %w", err)
+		return s.fatalError
 	}
-	s.unsyncedChanges = nil
+	s.images = append(s.images, next)
 	return nil
 }
 
@@ -210,7 +205,7 @@ func (s *Store) GroupStates() ([]storage.GroupState, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var states []storage.GroupState
-	for _, g := range s.currentImage.groups {
+	for _, g := range s.currentImage().groups {
 		states = append(states, g.state)
 	}
 	return storage.SortStates(states), nil
@@ -225,52 +220,14 @@ func (s *Store) Write(writes []storage.GroupWrite, sync bool) error {
 func (s *Store) WriteUnsynced(writes []storage.GroupWrite) error { return s.applyWrites(writes, false) }
 
 func (s *Store) applyWrites(writes []storage.GroupWrite, sync bool) error {
-	if err := s.reachFailpoint(BeforeWrite); err != nil {
-		return err
-	}
-	writes, err := s.checkAndCopy(writes)
-	if err != nil {
-		return s.failPermanently(fmt.Errorf("write refused: %w", err))
-	}
-	if err := s.applyChange(func(m *diskImage) { m.applyWrites(writes) }, sync); err != nil {
-		return err
-	}
-	if sync {
-		s.removeUnusedFiles()
-	}
-	return nil
-}
-
-// checkAndCopy checks writes, and copies the memory that the caller may reuse.
-func (s *Store) checkAndCopy(writes []storage.GroupWrite) ([]storage.GroupWrite, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	staged := make(map[uint64]storage.GroupState)
-	writes = slices.Clone(writes)
-	for i := range writes {
-		w := &writes[i]
-		st, ok := staged[w.Group]
-		if !ok {
-			st = s.currentImage.groupState(w.Group)
-		}
-		next, err := st.AfterWrite(w)
-		if err != nil {
-			return nil, err
-		}
-		staged[w.Group] = next
-		w.Entries = slices.Clone(w.Entries)
-		for j, e := range w.Entries {
-			w.Entries[j].Data = bytes.Clone(e.Data)
-		}
-		if w.Snapshot != nil {
-			meta := *w.Snapshot
-			w.Snapshot = &meta
-			if f, ok := s.snapshotFiles[snapshotFileIDOf(w.Group, meta)]; !ok || uint64(len(f)) != meta.SizeBytes {
-				return nil, fmt.Errorf("snapshot of group %d at %d with %d bytes is missing", w.Group, meta.Index, meta.SizeBytes)
+	return s.commit(sync, func(m *diskImage) error {
+		for i := range writes {
+			if err := s.applyWrite(m, &writes[i]); err != nil {
+				return err
 			}
 		}
-	}
-	return writes, nil
+		return nil
+	})
 }
 
 func (m *diskImage) groupState(group uint64) storage.GroupState {
@@ -280,38 +237,38 @@ func (m *diskImage) groupState(group uint64) storage.GroupState {
 	return storage.NewGroupState(group)
 }
 
-func (m *diskImage) applyWrites(writes []storage.GroupWrite) {
-	for i := range writes {
-		w := &writes[i]
-		g := m.groups[w.Group]
-		g.state = m.groupState(w.Group)
-		next, err := g.state.AfterWrite(w)
-		if err != nil {
-			panic(fmt.Sprintf("memstore: a write that was accepted: %v", err))
-		}
-		first := g.state.FirstIndex
-		if w.InstallSnapshot {
-			g.entries, first = nil, w.Snapshot.Index+1
-		}
-		if len(w.Entries) > 0 {
-			if n := w.Entries[0].Index - first; n < uint64(len(g.entries)) {
-				g.entries = slices.Clip(g.entries[:n]) // readers may still use the entries that are cut off
-			}
-			g.entries = append(g.entries, w.Entries...)
-		}
-		if next.FirstIndex > first {
-			g.entries = slices.Clone(g.entries[next.FirstIndex-first:])
-		}
-		m.groups[w.Group] = groupImage{state: next, entries: g.entries}
+// applyWrite checks a write and adds it to an image.
+func (s *Store) applyWrite(m *diskImage, w *storage.GroupWrite) error {
+	state, entries := m.groupState(w.Group), m.groups[w.Group].entries
+	next, err := state.AfterWrite(w)
+	if err != nil {
+		return err
 	}
+	if meta := w.Snapshot; meta != nil {
+		if f, ok := s.snapshotFiles[snapshotFileIDOf(w.Group, *meta)]; !ok || uint64(len(f)) != meta.SizeBytes {
+			return fmt.Errorf("snapshot of group %d at %d with %d bytes is missing", w.Group, meta.Index, meta.SizeBytes)
+		}
+	}
+	first := state.FirstIndex
+	if w.InstallSnapshot {
+		entries, first = nil, w.Snapshot.Index+1
+	}
+	for _, e := range w.Entries {
+		if n := e.Index - first; n < uint64(len(entries)) {
+			entries = slices.Clip(entries[:n]) // readers and earlier images still use the entries that are cut off
+		}
+		e.Data = bytes.Clone(e.Data) // the caller may reuse its memory
+		entries = append(entries, e)
+	}
+	m.groups[w.Group] = groupImage{state: next, entries: entries[next.FirstIndex-first:]}
+	return nil
 }
 
 // removeUnusedFiles deletes snapshot files that no later Write can name.
 func (s *Store) removeUnusedFiles() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	maps.DeleteFunc(s.snapshotFiles, func(id snapshotFileID, _ []byte) bool {
-		return id.index <= s.currentImage.groupState(id.group).Snapshot.Index && id != snapshotFileIDOf(id.group, s.currentImage.groupState(id.group).Snapshot)
+		newest := s.currentImage().groupState(id.group).Snapshot
+		return id.index <= newest.Index && id != snapshotFileIDOf(id.group, newest)
 	})
 }
 
@@ -321,7 +278,7 @@ func (s *Store) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g, ok := s.currentImage.groups[group]
+	g, ok := s.currentImage().groups[group]
 	if !ok {
 		return nil, storage.ErrUnavailable
 	}
@@ -332,10 +289,11 @@ func (s *Store) Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error) 
 }
 
 func (s *Store) DropGroup(group uint64) error {
-	if err := s.reachFailpoint(BeforeWrite); err != nil {
-		return err
-	}
-	if err := s.applyChange(func(m *diskImage) { delete(m.groups, group) }, true); err != nil {
+	err := s.commit(true, func(m *diskImage) error {
+		delete(m.groups, group)
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -347,21 +305,21 @@ func (s *Store) DropGroup(group uint64) error {
 func (s *Store) NodeRecord(key string) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return bytes.Clone(s.currentImage.nodeRecords[key]), nil
+	return bytes.Clone(s.currentImage().nodeRecords[key]), nil
 }
 
 func (s *Store) SetNodeRecord(key string, value []byte) error {
-	if err := s.reachFailpoint(BeforeWrite); err != nil {
-		return err
-	}
-	value = append([]byte{}, value...)
-	return s.applyChange(func(m *diskImage) { m.nodeRecords[key] = value }, true)
+	return s.commit(true, func(m *diskImage) error {
+		m.nodeRecords = maps.Clone(m.nodeRecords)
+		m.nodeRecords[key] = append([]byte{}, value...)
+		return nil
+	})
 }
 
 func (s *Store) LastSyncedCommit() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.durableImage.commitNumber
+	return s.durableImage().commitNumber
 }
 
 func (s *Store) PeerCommits() map[uint64]storage.StoreCommitID {
@@ -384,13 +342,13 @@ func (s *Store) SetPeerCommits(commits map[uint64]storage.StoreCommitID) error {
 func (s *Store) LogBytes(group uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return storage.SizeOf(s.currentImage.groups[group].entries)
+	return storage.SizeOf(s.currentImage().groups[group].entries)
 }
 
 // Close makes all writes durable. The store then refuses later writes; Crash returns a
 // store that continues with its data.
 func (s *Store) Close() error {
-	if err := s.applyChange(func(*diskImage) {}, true); err != nil && !errors.Is(err, errClosed) {
+	if err := s.Write(nil, true); err != nil && !errors.Is(err, errClosed) {
 		return err
 	}
 	s.mu.Lock()
