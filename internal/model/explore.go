@@ -40,56 +40,39 @@ type Report struct {
 // two have the same 64-bit hash in one of thirty million runs.
 type exploration[S comparable] struct {
 	Model[S]
-	hashSeed  maphash.Seed
-	parents   map[uint64]uint64 // the state from which each one was first reached; 0 for the start
-	nextLayer []S
+	hashSeed maphash.Seed
+	parents  map[uint64]uint64 // the state from which each one was first reached; 0 for the start
 }
 
 // Explore visits every reachable state in breadth-first order. It stops at the first bad
 // one.
 func (m Model[S]) Explore() Report {
 	x := exploration[S]{Model: m, hashSeed: maphash.MakeSeed(), parents: map[uint64]uint64{}}
-	x.discoverState(m.StartState, 0)
+	x.parents[maphash.Comparable(x.hashSeed, m.StartState)] = 0
 	var report Report
-	for len(x.nextLayer) > 0 {
-		layer := x.nextLayer
-		x.nextLayer = nil
-		for _, s := range layer {
-			at := maphash.Comparable(x.hashSeed, s)
-			quiet := x.expandState(s, at)
-			if quiet {
-				report.QuietStates++
+	for queue := []S{m.StartState}; len(queue) > 0 && report.Violation == ""; queue = queue[1:] {
+		s := queue[0]
+		at, quiet := maphash.Comparable(x.hashSeed, s), true
+		m.NextSteps(s, func(step Step, to S) {
+			if to == s {
+				return
 			}
-			if wrong := m.CheckState(s, quiet); wrong != "" {
-				_, trace := x.traceTo(at)
-				return Report{len(x.parents), report.QuietStates, wrong, trace}
+			quiet = quiet && step.Chosen
+			hash := maphash.Comparable(x.hashSeed, to)
+			if _, known := x.parents[hash]; !known {
+				x.parents[hash] = at
+				queue = append(queue, to)
 			}
+		})
+		if quiet {
+			report.QuietStates++
+		}
+		if report.Violation = m.CheckState(s, quiet); report.Violation != "" {
+			_, report.Trace = x.traceTo(at)
 		}
 	}
 	report.StateCount = len(x.parents)
 	return report
-}
-
-// discoverState adds a state to the next layer, unless it is already known.
-func (x *exploration[S]) discoverState(s S, parent uint64) {
-	hash := maphash.Comparable(x.hashSeed, s)
-	if _, known := x.parents[hash]; !known {
-		x.parents[hash] = parent
-		x.nextLayer = append(x.nextLayer, s)
-	}
-}
-
-// expandState discovers the states after s, and reports whether s is quiet.
-func (x *exploration[S]) expandState(s S, at uint64) bool {
-	quiet := true
-	x.NextSteps(s, func(step Step, to S) {
-		if to == s {
-			return
-		}
-		quiet = quiet && step.Chosen
-		x.discoverState(to, at)
-	})
-	return quiet
 }
 
 // traceTo repeats the steps from the start to a visited state. It returns that state, and a

@@ -2,13 +2,6 @@ package moves
 
 import "lockd/internal/model"
 
-// expectedStep returns a step that happens sooner or later; chosenStep returns one that
-// may never happen.
-func expectedStep(text string, at uint8) model.Step { return model.Step{Text: text, At: at} }
-func chosenStep(text string, at uint8) model.Step {
-	return model.Step{Text: text, At: at, Chosen: true}
-}
-
 // createNamespace lets a client create the namespace. A router may have an old ring, so
 // the client can reach either group at any time.
 func (c Config) createNamespace(s State, at uint8, emit emitFunc) {
@@ -18,7 +11,7 @@ func (c Config) createNamespace(s State, at uint8, emit emitFunc) {
 		return
 	}
 	g.liveContent.hasNamespace, s.answeredState.hasNamespace = true, true
-	emit(chosenStep("a client creates the namespace at {G}", at), s)
+	emit(model.Step{Text: "a client creates the namespace at {G}", At: at, Chosen: true}, s)
 }
 
 // rivalSteps lets M acquire and release the lock of a lease: X, or Y if leases wait for it.
@@ -72,7 +65,7 @@ func (c Config) passWholeTTL(s State, emit emitFunc) {
 			s.answeredState.missedWholeTTL = true
 		}
 	}
-	emit(chosenStep("a TTL passes", 0), s)
+	emit(model.Step{Text: "a TTL passes", Chosen: true}, s)
 }
 
 // renewLease acknowledges a keepalive of L.
@@ -82,5 +75,5 @@ func (c Config) renewLease(s State, at uint8, emit emitFunc) {
 		return
 	}
 	g.leaseTimerExpired, s.answeredState.missedWholeTTL = false, false
-	emit(chosenStep("a keepalive of L is confirmed at {G}", at), s)
+	emit(model.Step{Text: "a keepalive of L is confirmed at {G}", At: at, Chosen: true}, s)
 }

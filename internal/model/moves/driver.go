@@ -32,16 +32,13 @@ func (c Config) openMove(s State, emit emitFunc) {
 // request until it is acknowledged. Here, a request and its response are one step;
 // lateDeliveries has the requests without a response.
 func (c Config) driverSteps(s State, n uint8, emit emitFunc) {
-	m := *s.moveRecord(n)
-	if m.isOver {
-		return
-	}
-	switch m.phase {
-	case phaseOpen:
+	switch m := *s.moveRecord(n); {
+	case m.isOver:
+	case m.phase == phaseOpen:
 		c.driveOpen(s, n, m, emit)
-	case phaseCommitted:
+	case m.phase == phaseCommitted:
 		c.driveCommitted(s, n, m, emit)
-	case phaseCancelled:
+	case m.phase == phaseCancelled:
 		c.driveCancelled(s, n, m, emit)
 	}
 }
@@ -61,7 +58,7 @@ func (c Config) driveOpen(s State, n uint8, m moveRecord, emit emitFunc) {
 	if !c.keepsRule(ThawAfterCancel) {
 		to := s
 		c.applyThaw(&to, m.sourceGroup, n)
-		emit(model.Step{Text: "{G} applies Thaw({n})", At: m.sourceGroup, Token: n, Chosen: true}, to)
+		emit(model.Step{Text: string(messageThaw), At: m.sourceGroup, Token: n, Chosen: true}, to)
 	}
 }
 
@@ -165,43 +162,38 @@ func (c Config) lateDeliveries(s State, n uint8, emit emitFunc) {
 	}
 }
 
-// messageKind is the kind of a message from the driver to a group.
-type messageKind uint8
+// messageKind is the kind of a message from the driver to a group, as the text of its step.
+type messageKind string
 
 const (
-	messageFreeze messageKind = iota
-	messageActivate
-	messagePurge
-	messageThaw
-	messageDiscard
+	messageFreeze   messageKind = "{G} applies Freeze({n})"
+	messageActivate messageKind = "{G} applies Activate({n})"
+	messagePurge    messageKind = "{G} applies Purge({n})"
+	messageThaw     messageKind = "{G} applies Thaw({n})"
+	messageDiscard  messageKind = "{G} applies Discard({n})"
 )
 
 // sendToGroup lets a group apply a message. Only a message of the present driver is
 // acknowledged to it.
 func (c Config) sendToGroup(s State, n uint8, k messageKind, at uint8, present bool, emit emitFunc) {
-	m, step := s.moveRecord(n), model.Step{At: at, Token: n, Chosen: !present}
+	m, step := s.moveRecord(n), model.Step{Text: string(k), At: at, Token: n, Chosen: !present}
 	var acked moveFacts
 	switch g := &s.groups[at]; k {
 	case messageFreeze:
-		step.Text = "{G} applies Freeze({n})"
 		c.applyFreeze(&s, at, n)
 	case messageActivate:
-		step.Text = "{G} applies Activate({n})"
 		if c.applyActivate(&s, at, n) {
 			acked = factActivated
 		}
 	case messagePurge:
-		step.Text = "{G} applies Purge({n})"
 		if c.applyPurge(g, n) {
 			acked = factEnded
 		}
 	case messageThaw:
-		step.Text = "{G} applies Thaw({n})"
 		if c.applyThaw(&s, at, n) {
 			acked = factEnded
 		}
 	case messageDiscard:
-		step.Text = "{G} applies Discard({n})"
 		c.applyDiscard(g, n)
 		acked = factDiscarded
 	}

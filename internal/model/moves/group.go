@@ -1,5 +1,7 @@
 package moves
 
+import "lockd/internal/model"
+
 // applyFreeze freezes the range. It cancels the waiting requests that the move would
 // separate from their lease: K's for X, and L's for Y.
 func (c Config) applyFreeze(s *State, at, n uint8) {
@@ -146,6 +148,6 @@ func (c Config) acceptsCommand(s State, at uint8, r Rule) bool {
 func (c Config) learnOwner(s State, at uint8, emit emitFunc) {
 	if !c.keepsRule(OwnState) {
 		s.groups[at].believedOwner = s.recordedOwner()
-		emit(expectedStep("the node of {G} learns the owner of the range", at), s)
+		emit(model.Step{Text: "the node of {G} learns the owner of the range", At: at}, s)
 	}
 }

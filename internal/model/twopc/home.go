@@ -9,8 +9,11 @@ func (c Config) coordinatorSteps(s State, t uint8, emit func(model.Step, State))
 		c.beginTransaction(s, t, emit)
 	case phasePending:
 		c.abortTransaction(s, t, emit)
-		c.resumeTransaction(s, t, emit)
-		c.proposeCommit(s, t, emit)
+		if s.transactions[t].isDriven {
+			c.proposeCommit(s, t, emit)
+		} else {
+			c.resumeTransaction(s, t, emit)
+		}
 	case phaseAborted:
 		if !c.keepsRule(FreshNumbers) {
 			c.beginTransaction(s, t, emit)
@@ -61,9 +64,6 @@ func (c Config) abortTransaction(s State, t uint8, emit func(model.Step, State))
 // resumeTransaction lets a new leader of the home group continue a pending transaction
 // under the same number. It sends Prepare again.
 func (c Config) resumeTransaction(s State, t uint8, emit func(model.Step, State)) {
-	if s.transactions[t].isDriven {
-		return
-	}
 	s.transactions[t].isDriven = true
 	c.sendPrepares(&s, t)
 	emit(model.Step{Text: "the new leader of home continues {T} and sends Prepare again", Transaction: t, Chosen: true}, s)
@@ -71,9 +71,6 @@ func (c Config) resumeTransaction(s State, t uint8, emit func(model.Step, State)
 
 // proposeCommit proposes a commit for each possible combination of received votes.
 func (c Config) proposeCommit(s State, t uint8, emit func(model.Step, State)) {
-	if !s.transactions[t].isDriven {
-		return
-	}
 	for _, tokens := range c.combineVotes(s, t) {
 		to := s
 		to.sentMessages.addMessage(protocolMessage{messageKind: messageDecide, transaction: t, tokens: tokens})
