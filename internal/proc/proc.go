@@ -6,6 +6,7 @@ package proc
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -79,13 +80,17 @@ type Node struct {
 	t                T
 	binaryPath       string
 	peerAddr         string
-	networkNamespace string // "": that of the test process
-	maxOpenFiles     int    // 0: as in the test process
-	mu               sync.Mutex
-	command          *exec.Cmd
+	networkNamespace string                      // "": that of the test process
+	maxOpenFiles     int                         // 0: as in the test process
+	process          atomic.Pointer[nodeProcess] // the last one that was started
 	outputTail       tailBuffer
-	output           io.Writer     // gets all output too; nil: none
-	exited           chan struct{} // closed when the current process has ended
+	output           io.Writer // gets all output too; nil: none
+}
+
+// nodeProcess is one run of lockd.
+type nodeProcess struct {
+	*exec.Cmd
+	lifetime context.Context // ends when the process has ended
 }
 
 // Options are the settings of a cluster.
@@ -136,7 +141,7 @@ func NewCluster(t T, o Options) *Cluster {
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
 			if n.HasExited() && t.Failed() {
-				t.Logf("%s had exited: %v", n.Name, n.command.ProcessState)
+				t.Logf("%s had exited: %v", n.Name, n.process.Load().ProcessState)
 			}
 			n.Kill()
 			if t.Failed() {
@@ -226,19 +231,15 @@ var (
 // FreeAddress returns a loopback address with an unused port, a different one each time.
 func FreeAddress(t T) string {
 	t.Helper()
-	var failed error
+	var err error
 	for range 100 {
-		address := fmt.Sprintf("127.0.0.1:%d", 10000+(firstPort+portsUsed.Add(1))%20000)
-		l, err := net.Listen("tcp", address)
-		if err == nil {
-			err = l.Close()
+		var l net.Listener
+		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+(firstPort+portsUsed.Add(1))%20000)); err == nil {
+			l.Close()
+			return l.Addr().String()
 		}
-		if err == nil {
-			return address
-		}
-		failed = err
 	}
-	t.Fatal(failed)
+	t.Fatal(err)
 	return ""
 }
 
@@ -287,8 +288,6 @@ func (n *Node) SetBinary(path string) { n.binaryPath = path }
 // Start starts a process for the node.
 func (n *Node) Start() {
 	n.t.Helper()
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	cmd := exec.Command(n.binaryPath, n.Args...)
 	if n.networkNamespace != "" {
 		// ip replaces itself with lockd, so the process keeps its id.
@@ -306,40 +305,31 @@ func (n *Node) Start() {
 	if err := cmd.Start(); err != nil {
 		n.t.Fatalf("%s: %v", n.Name, err)
 	}
-	exited := make(chan struct{})
-	n.command, n.exited = cmd, exited
+	lifetime, endLifetime := context.WithCancel(context.Background())
+	n.process.Store(&nodeProcess{cmd, lifetime})
 	go func() {
 		_ = cmd.Wait() // cmd.ProcessState has the result
-		close(exited)
+		endLifetime()
 	}()
 }
 
 // Signal sends a signal to the process. It ignores a process that has ended.
 func (n *Node) Signal(s syscall.Signal) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.command != nil {
-		if err := n.command.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if p := n.process.Load(); p != nil {
+		if err := p.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			n.t.Errorf("%s: signal %s: %v", n.Name, s, err)
 		}
 	}
 }
 
 // ProcessID returns the id of the last started process.
-func (n *Node) ProcessID() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.command.Process.Pid
-}
+func (n *Node) ProcessID() int { return n.process.Load().Process.Pid }
 
 // Kill sends SIGKILL and waits until the process has ended.
 func (n *Node) Kill() {
 	n.Signal(syscall.SIGKILL)
-	n.mu.Lock()
-	exited := n.exited
-	n.mu.Unlock()
-	if exited != nil {
-		<-exited
+	if p := n.process.Load(); p != nil {
+		<-p.lifetime.Done()
 	}
 }
 
@@ -364,13 +354,11 @@ func (n *Node) Resume() { n.Signal(syscall.SIGCONT) }
 func (n *Node) AwaitExit(limit time.Duration) int {
 	n.t.Helper()
 	select {
-	case <-n.exited:
+	case <-n.process.Load().lifetime.Done():
 	case <-time.After(limit):
 		n.t.Fatalf("%s still runs after %s", n.Name, limit)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.command.ProcessState.ExitCode()
+	return n.process.Load().ProcessState.ExitCode()
 }
 
 // AwaitReady waits until the node reports that it is ready.
@@ -383,7 +371,7 @@ func (n *Node) AwaitReady(limit time.Duration) {
 			return
 		}
 		if n.HasExited() {
-			n.t.Fatalf("%s exited (%v) before it was ready: %s", n.Name, n.command.ProcessState, n.OutputTail())
+			n.t.Fatalf("%s exited (%v) before it was ready: %s", n.Name, n.process.Load().ProcessState, n.OutputTail())
 		}
 		if time.Now().After(deadline) {
 			n.t.Fatalf("%s is not ready after %s: %+v\nit describes the cluster as %v\nwith the changes %v", n.Name, limit, a.Body, GetJSON(n.URL, "/v1/cluster").Body, GetJSON(n.URL, "/v1/cluster/changes").Body)
@@ -430,13 +418,6 @@ func (n *Node) OutputLines(containing string) []string {
 
 // HasExited tells whether the last started process has ended.
 func (n *Node) HasExited() bool {
-	n.mu.Lock()
-	exited := n.exited
-	n.mu.Unlock()
-	select {
-	case <-exited:
-		return true
-	default:
-		return false
-	}
+	p := n.process.Load()
+	return p != nil && p.lifetime.Err() != nil
 }
