@@ -58,13 +58,6 @@ func DistortMessage(rng *rand.Rand, m raftpb.Message) raftpb.Message {
 }
 
 func distortEntries(rng *rand.Rand, m *raftpb.Message) {
-	change := func(c raftpb.ConfChange) []byte {
-		raw, err := c.Marshal()
-		if err != nil {
-			panic(err)
-		}
-		return raw
-	}
 	e := raftpb.Entry{Index: m.Index + 1, Term: m.Term}
 	switch rng.IntN(7) {
 	case 0:
@@ -76,7 +69,8 @@ func distortEntries(rng *rand.Rand, m *raftpb.Message) {
 	case 3:
 		e.Type, e.Data = raftpb.EntryConfChange, []byte{0xff}
 	case 4:
-		e.Type, e.Data = raftpb.EntryConfChange, change(raftpb.ConfChange{Type: 17, NodeID: 1})
+		e.Type = raftpb.EntryConfChange
+		e.Data, _ = (&raftpb.ConfChange{Type: 17, NodeID: 1}).Marshal() // numbers can always be encoded
 	case 5:
 		e.Type, e.Data = raftpb.EntryConfChangeV2, []byte{0xff}
 	default:

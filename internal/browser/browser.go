@@ -59,17 +59,13 @@ func (a Attack) Run(t testing.TB) (read map[string]string) {
 	}))
 	defer site.Close()
 	defer site.CloseClientConnections() // event streams do not end by themselves
-	page, err := url.Parse(site.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	page.Host, page.Path = a.PageHost+":"+page.Port(), "/attack.html"
+	page := strings.Replace(site.URL, "127.0.0.1", a.PageHost, 1) + "/attack.html"
 	if !a.Rebinds {
-		page.RawQuery = url.Values{"node": {a.NodeURL}}.Encode()
+		page += "?node=" + url.QueryEscape(a.NodeURL)
 	}
 	tab := OpenTab(t)
 	defer tab.close()
-	tab.Open(page.String())
+	tab.Open(page)
 	return do(tab, chromedp.Evaluate[map[string]string]("attack()", chromedp.EvalAwaitPromise))
 }
 

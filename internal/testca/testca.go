@@ -2,6 +2,7 @@
 package testca
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -42,9 +43,7 @@ type Request struct {
 // Issue signs a certificate for 127.0.0.1 and the requested names.
 func (a *Authority) Issue(r Request) tls.Certificate {
 	a.t.Helper()
-	if r.Lifetime == 0 {
-		r.Lifetime = time.Hour
-	}
+	r.Lifetime = cmp.Or(r.Lifetime, time.Hour)
 	template := &x509.Certificate{
 		DNSNames: r.DNSNames, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(r.Lifetime), ExtKeyUsage: r.Use,
 	}
