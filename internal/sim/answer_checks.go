@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"lockd/internal/history"
@@ -42,58 +43,32 @@ func (s *Sim) trackedAcquire(owner string) *trackedAcquire {
 	return a
 }
 
-// trackEvent updates the acquire to which an event belongs, and adds the event to the
+// checkAndRecordEvent compares an event with the answer to its acquire, and adds the event to the
 // history.
-func (s *Sim) trackEvent(e *lease.Event, fromQueue bool) {
-	a := s.trackedAcquire(e.Owner)
-	kind := history.EventType("")
-	switch e.Type {
-	case leasepb.EventType_EVENT_QUEUED:
-		a.queueEntryCount++
-	case leasepb.EventType_EVENT_CANCELLED:
-		a.queueEntryCount--
-	case leasepb.EventType_EVENT_ACQUIRED:
-		kind = history.EventAcquired
-		if fromQueue {
-			a.queueEntryCount--
-		}
-		a.heldLocks[e.Lease]++
-	case leasepb.EventType_EVENT_RELEASED:
-		kind = history.EventReleased
-	case leasepb.EventType_EVENT_EXPIRED:
-		kind = history.EventExpired
-	case leasepb.EventType_EVENT_FORCED:
-		kind = history.EventForced
-		a.lostLockByForce = true
-	}
+func (s *Sim) checkAndRecordEvent(a *trackedAcquire, e *lease.Event) {
 	// A participant learns of the commit before it learns of the lease's end, so it can
 	// still carry out the grant.
 	over := s.reference.grantRecord(grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}).isDecided && s.reference.leaseLifetime(e.Lease).endedAt != 0
 	if a.answeredNotDone && (e.Type == leasepb.EventType_EVENT_QUEUED && !a.mayBeTransaction || e.Type == leasepb.EventType_EVENT_ACQUIRED && !over) {
 		s.reportViolation("S6: acquire %s was refused, and later took effect: event %s of %s/%s", e.Owner, e.Type, e.Namespace, e.Lock)
 	}
-	if kind == history.EventReleased || kind == history.EventExpired || kind == history.EventForced {
-		a.heldLocks[e.Lease]--
-	}
-	if kind == "" || e.Lock == pacedLockName {
+	if e.Type == leasepb.EventType_EVENT_QUEUED || e.Type == leasepb.EventType_EVENT_CANCELLED || e.Lock == pacedLockName {
 		return
 	}
+	kind := history.EventType(strings.ToLower(strings.TrimPrefix(e.Type.String(), "EVENT_")))
 	s.world.History.RecordOperation(history.Operation{
 		Client: -1, Kind: history.KindEvent, EventType: kind, Namespace: e.Namespace, Lock: e.Lock, Lease: e.Lease.String(),
-		Owner: users.IdentifyingOwner(e.Owner), Requested: history.RequestedMode{Mode: historyModes[e.Mode]}, Token: int64(e.Token), ReturnedAt: int64(s.now), Outcome: history.OutcomeDone,
+		Owner: users.IdentifyingOwner(e.Owner), Requested: history.RequestedMode{Mode: historyMode(e.Mode)}, Token: int64(e.Token), ReturnedAt: int64(s.now), Outcome: history.OutcomeDone,
 	})
 }
 
-var commandModes = map[history.LockMode]leasepb.Mode{
-	history.ModeExclusive: leasepb.Mode_MODE_EXCLUSIVE,
-	history.ModeShared:    leasepb.Mode_MODE_SHARED,
-	history.ModePermit:    leasepb.Mode_MODE_PERMIT,
+// commandMode and historyMode convert modes by their names: MODE_SHARED is "shared".
+func commandMode(m history.LockMode) leasepb.Mode {
+	return leasepb.Mode(leasepb.Mode_value["MODE_"+strings.ToUpper(string(m))])
 }
 
-var historyModes = map[leasepb.Mode]history.LockMode{
-	leasepb.Mode_MODE_EXCLUSIVE: history.ModeExclusive,
-	leasepb.Mode_MODE_SHARED:    history.ModeShared,
-	leasepb.Mode_MODE_PERMIT:    history.ModePermit,
+func historyMode(m leasepb.Mode) history.LockMode {
+	return history.LockMode(strings.ToLower(strings.TrimPrefix(m.String(), "MODE_")))
 }
 
 // checkAbandonedRequest is called when a node learns that a client disconnected before

@@ -35,9 +35,6 @@ func (c *simulatedClient) Send(r *users.Request) {
 	switch {
 	case op.Kind == history.KindRelease:
 		c.checkRelease(r, called)
-		if o.kind == history.OutcomeDone {
-			r.Outcome = history.OutcomeReleased
-		}
 	case op.Kind == history.KindForceRelease:
 		l := s.reference.lockHistories[lockName{op.Namespace, op.Lock}]
 		op.Answer.IsInParts = l != nil && l.partlyForcedAt >= called
@@ -99,7 +96,7 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	for _, op := range r.Operations {
 		isTransaction = isTransaction || r.Lease.ID != "" && lease.HashNamespace(op.Namespace) != id.HomeHash()
 		a.Locks = append(a.Locks, &leasepb.LockRequest{
-			Namespace: op.Namespace, Lock: op.Lock, Mode: commandModes[op.Requested.Mode], Permits: max(1, int64(op.Requested.Permits)), Limit: int64(op.Requested.PermitLimit),
+			Namespace: op.Namespace, Lock: op.Lock, Mode: commandMode(op.Requested.Mode), Permits: max(1, int64(op.Requested.Permits)), Limit: int64(op.Requested.PermitLimit),
 		})
 	}
 	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: a}}
@@ -135,6 +132,8 @@ func noteAnswer(r *users.Request, o *requestOutcome) {
 			op.TTL = history.ReliableDuration(o.result.WaitedMs, o.result.ExpiresInMs)
 		}
 	case o.kind != history.OutcomeDone:
+	case op.Kind == history.KindRelease:
+		r.Outcome = history.OutcomeReleased
 	case op.Kind == history.KindCreate:
 		r.Lease.ID = lease.IDFromBytes(o.result.Lease).String()
 		op.Lease, op.TTL = r.Lease.ID, history.ReliableDuration(0, o.result.ExpiresInMs)
@@ -160,7 +159,7 @@ func noteAnswer(r *users.Request, o *requestOutcome) {
 func toHistoryHolders(l *leasepb.LockView) (holders []history.Holder) {
 	for _, h := range l.Holders {
 		holders = append(holders, history.Holder{
-			Lease: lease.IDFromBytes(h.Lease).String(), Owner: users.IdentifyingOwner(h.Owner), Mode: historyModes[h.Mode], Permits: int(h.Permits), Token: int64(h.Token),
+			Lease: lease.IDFromBytes(h.Lease).String(), Owner: users.IdentifyingOwner(h.Owner), Mode: historyMode(h.Mode), Permits: int(h.Permits), Token: int64(h.Token),
 		})
 	}
 	return holders

@@ -87,21 +87,17 @@ var moveSteps = []string{"open move", "freeze", "import", "commit move", "activa
 
 // faultTarget selects the node that a planned fault hits: the leader of a group that
 // takes part in the step, or the node that joins or leaves.
-type faultTarget uint8
+type faultTarget string
 
 const (
-	targetSystemLeader faultTarget = iota
-	targetSourceLeader
-	targetReceivingLeader
-	targetGroupLeader
-	targetChangedNode
+	targetSystemLeader    faultTarget = "leader of the system group"
+	targetSourceLeader    faultTarget = "leader of the old group"
+	targetReceivingLeader faultTarget = "leader of the new group"
+	targetGroupLeader     faultTarget = "leader of the group"
+	targetChangedNode     faultTarget = "node"
 )
 
 var moveFaultTargets = []faultTarget{targetSystemLeader, targetSourceLeader, targetReceivingLeader}
-
-func (t faultTarget) String() string {
-	return [...]string{"leader of the system group", "leader of the old group", "leader of the new group", "leader of the group", "node"}[t]
-}
 
 // suitsMoveFault tells whether a planned fault can happen in the move of a step. A fault at a step
 // that only a failed move has makes the move fail: the new group refuses proposals for a while.

@@ -411,10 +411,8 @@ func (r *remoteCall) abandonCall(linkLost bool) {
 // soon, the others by silenceTimeout.
 func (w *simulatedNetwork) noteProcessEnded(n *simulatedNode) {
 	for _, c := range w.connections {
-		if c.from == n || c.to == n {
-			if w.sim.randomChance(0.7) && !w.linkBetween(n, otherEnd(c, n)).isCut {
-				w.sim.scheduleAfter(w.sim.randomDuration(0, 50*time.Millisecond), func() { w.noteBrokenForSender(c); w.noteClosedForReceiver(c) })
-			}
+		if (c.from == n || c.to == n) && w.sim.randomChance(0.7) && !w.linkBetween(n, otherEnd(c, n)).isCut {
+			w.sim.scheduleAfter(w.sim.randomDuration(0, 50*time.Millisecond), func() { w.noteBrokenForSender(c); w.noteClosedForReceiver(c) })
 		}
 	}
 }

@@ -342,10 +342,9 @@ func (s *Sim) checkProgress() {
 // may be left.
 func (s *Sim) drainClients() {
 	s.clientsEnding = true
-	empty := func() bool { return s.checkNothingLeft() == nil }
 	within := drainTimeout + 100*s.cfg.turnDuration
-	s.runEventsUntil(s.now+within, empty)
-	if s.violation == nil && !empty() {
+	s.runEventsUntil(s.now+within, func() bool { return s.checkNothingLeft() == nil })
+	if s.violation == nil && s.checkNothingLeft() != nil {
 		s.reportViolation("%s after the last client began to end its leases: %v", within, s.checkNothingLeft())
 	}
 	if !s.cfg.WithoutFaults || s.violation != nil {

@@ -86,23 +86,32 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 	w.sim.traceEvent(nil, "event", e.Index, e.Token, func() string {
 		return fmt.Sprintf("%s %s/%s %s %s %s", e.Type, e.Namespace, e.Lock, e.Lease, e.Owner, e.Reason)
 	})
-	fromQueue := false
+	a := w.sim.trackedAcquire(e.Owner)
 	switch e.Type {
 	case leasepb.EventType_EVENT_QUEUED:
 		w.sim.eventCounts["queued"]++
+		a.queueEntryCount++
 		l.queue = append(l.queue, queueEntry{e.Lease, e.Mode, e.Index})
 	case leasepb.EventType_EVENT_CANCELLED:
 		w.sim.eventCounts["cancelled"]++
-		if w.sim.trackedAcquire(e.Owner).mustStayQueued && e.Reason != "wait_over" {
+		if a.mustStayQueued && e.Reason != "wait_over" {
 			w.sim.reportViolation("FIFO: %s loses its queue entry for %v (%s) while its client waits", e.Owner, name, e.Reason)
 		}
+		a.queueEntryCount--
 		l.removeFromQueue(e.Lease)
 		if e.Reason == "released" {
 			w.noteStoppedWait(e.Lease, e.Owner)
 		}
 	case leasepb.EventType_EVENT_ACQUIRED:
-		fromQueue = w.checkGrant(r, name, l, e)
+		w.checkGrant(r, name, l, e)
+		a.heldLocks[e.Lease]++
+		if l.removeFromQueue(e.Lease) {
+			w.sim.eventCounts["grants to waiters"]++
+			a.queueEntryCount--
+		}
 	default: // released, expired, forced
+		a.heldLocks[e.Lease]--
+		a.lostLockByForce = a.lostLockByForce || e.Type == leasepb.EventType_EVENT_FORCED
 		if e.Type == leasepb.EventType_EVENT_RELEASED && e.Reason == "" {
 			w.grantRecord(grantKey{name, e.Lease, e.Token}).releasedAt = w.sim.now
 		}
@@ -119,7 +128,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			l.removeFromQueue(e.Lease)
 		}
 	}
-	w.sim.trackEvent(e, fromQueue)
+	w.sim.checkAndRecordEvent(a, e)
 }
 
 // lockDelayAfter returns for how long the part of a former holder stays taken.
@@ -166,9 +175,8 @@ func (l *lockHistory) removeFromQueue(id lease.ID) bool {
 	return i >= 0
 }
 
-// checkGrant checks one grant, and tells whether the lease had waited for it in the
-// queue.
-func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistory, e *lease.Event) (fromQueue bool) {
+// checkGrant checks one grant, and adds its holder.
+func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistory, e *lease.Event) {
 	s := w.sim
 	s.eventCounts["grants"]++
 	if e.Token <= l.lastToken {
@@ -188,7 +196,6 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 	}
 	k := grantKey{name, e.Lease, e.Token}
 	known := w.grantRecord(k)
-	decided := known.isDecided
 	home := r.fullState
 	if w.frozenByEntry != nil && w.frozenByEntry.OwnsHash(e.Lease.HomeHash()) {
 		home = w.frozenByEntry // a freeze grants locks before it takes the range away
@@ -196,7 +203,7 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 	if home.OwnsHash(e.Lease.HomeHash()) {
 		// An entry that ends a move can bring home the commit of a transaction and the
 		// end of its lease. The grant then comes first (R22).
-		if !hasLiveLease(home, e.Lease) && !(decided && w.leaseLifetime(e.Lease).endedAt != 0) {
+		if !hasLiveLease(home, e.Lease) && !(known.isDecided && w.leaseLifetime(e.Lease).endedAt != 0) {
 			s.reportViolation("%v is granted to lease %s, which has ended", name, e.Lease)
 		}
 	} else if w.appliedCommand.GetAcquire().GetLockGroupDecision() != 0 {
@@ -204,7 +211,7 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 		if home := w.stateOwningHash(e.Lease.HomeHash()); home != nil && !home.ListsNamespace(e.Lease, name.namespace) {
 			s.reportViolation("R22: %v is granted to %s, and its home group will not release it when the lease ends", name, e.Lease)
 		}
-	} else if !decided {
+	} else if !known.isDecided {
 		s.reportViolation("R3: %v is granted to %s with token %d, but the home group has not committed that grant", name, e.Lease, e.Token)
 	}
 	for _, q := range l.queue {
@@ -216,9 +223,6 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 		if q.mode != leasepb.Mode_MODE_SHARED || e.Mode != leasepb.Mode_MODE_SHARED {
 			s.reportViolation("FIFO: %v is granted to %s while %s waits before it", name, e.Lease, q.lease)
 		}
-	}
-	if fromQueue = l.removeFromQueue(e.Lease); fromQueue {
-		s.eventCounts["grants to waiters"]++
 	}
 	known.wasGranted = true
 	for id, h := range l.holders {
@@ -240,7 +244,6 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 			s.reportViolation("S1: %v has %d permits out, its limit is %d", name, permits, v.Limit)
 		}
 	}
-	return fromQueue
 }
 
 // isHeldUnderToken tells whether a lease holds a lock with a token, in the reference

@@ -298,7 +298,7 @@ func (w *referenceModel) checkHashOwnership() {
 		}
 	}
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.First, b.First) })
-	next, full := uint64(0), false // next is the first hash after the ranges so far
+	next := uint64(0) // the first hash after the ranges so far; 0 again after the last hash
 	for i, p := range parts {
 		if i > 0 && p.First <= parts[i-1].Last {
 			w.sim.reportViolation("R1: groups %d and %d both own the hashes from %x on (0: frozen)", parts[i-1].group, p.group, p.First)
@@ -309,9 +309,8 @@ func (w *referenceModel) checkHashOwnership() {
 			return
 		}
 		next = p.Last + 1
-		full = p.Last == ^uint64(0)
 	}
-	if !full && !waiting && active > 0 {
+	if next != 0 && !waiting && active > 0 {
 		w.sim.reportViolation("R1: no group owns the hashes from %x on", next)
 	}
 }

@@ -273,12 +273,9 @@ func (s *Sim) traceEvent(n *simulatedNode, eventName string, a, b uint64, text f
 	if n != nil {
 		id, nodeName = uint64(n.id), n.name
 	}
-	var buf [32]byte
-	binary.LittleEndian.PutUint64(buf[:], uint64(s.now))
-	binary.LittleEndian.PutUint64(buf[8:], id)
-	binary.LittleEndian.PutUint64(buf[16:], a)
-	binary.LittleEndian.PutUint64(buf[24:], b)
-	s.historyDigest.Write(buf[:])
+	for _, number := range [...]uint64{uint64(s.now), id, a, b} {
+		s.historyDigest.Write(binary.LittleEndian.AppendUint64(make([]byte, 0, 8), number))
+	}
 	s.historyDigest.WriteString(eventName)
 	if s.cfg.TraceWriter == nil {
 		return
