@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -30,9 +29,8 @@ func CheckLocks(ops []Operation, timeout time.Duration) (covered Counts, undecid
 	if err := cmp.Or(b.checkLeases(), b.checkKeys()); err != nil {
 		return b.covered, err
 	}
-	about := b.operationsByLock()
-	for _, name := range sortedLocks(about) {
-		f, err := newLockHistory(b, name.Namespace, name.Lock, about[name])
+	for _, name := range b.sortedLocks() {
+		f, err := newLockHistory(b, name.Namespace, name.Lock)
 		if err != nil {
 			return b.covered, err
 		}
@@ -60,7 +58,7 @@ func searchOrder(steps []porcupine.Operation, name HoldRef, deadline time.Time) 
 // each operation, and the longest orders that explain the answers.
 func VisualizeFile(path string, ops []Operation, namespace, lock string) error {
 	b := newIndexedHistory(ops)
-	f, err := newLockHistory(b, namespace, lock, b.operationsByLock()[HoldRef{Namespace: namespace, Lock: lock}])
+	f, err := newLockHistory(b, namespace, lock)
 	if err != nil {
 		return fmt.Errorf("the violation was found without a search: %w", err)
 	}
@@ -71,12 +69,6 @@ func VisualizeFile(path string, ops []Operation, namespace, lock string) error {
 // visualizeLimit limits the search for the page. The page shows the results up to this
 // time.
 const visualizeLimit = 10 * time.Second
-
-func sortedLocks[T any](about map[HoldRef]T) []HoldRef {
-	return slices.SortedFunc(maps.Keys(about), func(a, b HoldRef) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
-	})
-}
 
 // checkKeys finds requests that were granted twice with one idempotency key (R8).
 func (b *indexedHistory) checkKeys() error {

@@ -91,7 +91,7 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 	case KindRevoke:
 		switch {
 		case !isSameLease:
-		case op.Outcome == OutcomeDone && slices.ContainsFunc(op.Answer.EndedHolds, names) && f.homeNamespaceOf(g) == f.namespace:
+		case op.Outcome == OutcomeDone && slices.ContainsFunc(op.Answer.EndedHolds, names) && f.leaseLifetime(g.lease).homeNamespace == f.namespace:
 			return didHappen
 		case op.Outcome == OutcomeDone, op.Outcome == OutcomeUnknown, op.Outcome == OutcomeLeaseGone:
 			// The groups of other namespaces learn of the end later.
@@ -109,21 +109,10 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 	return didNotHappen
 }
 
-// homeNamespaceOf returns the home namespace of a grant's lease, or "" if it is unknown.
-func (f *lockHistory) homeNamespaceOf(g *knownGrant) string {
-	if l := f.leaseLifetimes[g.lease]; l != nil {
-		return l.homeNamespace
-	}
-	return ""
-}
-
 // earliestExpiryOf returns the earliest time at which the expiry of its lease may end the
 // hold.
 func (f *lockHistory) earliestExpiryOf(g *knownGrant) int64 {
-	at := int64(NeverReturned)
-	if l := f.leaseLifetimes[g.lease]; l != nil {
-		at = l.earliestExpiry
-	}
+	at := f.leaseLifetime(g.lease).earliestExpiry
 	if at != NeverReturned {
 		return at
 	}
@@ -152,23 +141,8 @@ func (f *lockHistory) checkHoldEnd(g *knownGrant) error {
 	case g.holdEnd.earliestAt == NeverReturned && g.holdEnd.latestAt == NeverReturned:
 		g.holdEnd = nil
 	case max(g.holdEnd.earliestAt, g.earliestAt) > g.holdEnd.latestAt:
-		shown := append([]Operation{g.firstSighting()}, f.renewalsOf(g.lease)...)
+		shown := append([]Operation{g.firstSighting()}, f.leaseLifetime(g.lease).renewals()...)
 		return f.newViolation("S3", "a grant ended before any operation could end it", append(shown, g.holdEnd.explainedBy...)...)
 	}
 	return nil
-}
-
-// deniesLease reports whether the answer says that the lease does not hold this lock, or
-// not with the requested token.
-func (f *lockHistory) deniesLease(op *Operation) bool {
-	switch {
-	case op.Outcome == OutcomeNotHolder:
-		return op.Kind == KindRelease
-	case op.Outcome == OutcomeLeaseGone:
-		// Outside of its home namespace, a lease can have holds for a while after its
-		// end.
-		l := f.leaseLifetimes[op.Lease]
-		return l != nil && l.homeNamespace == f.namespace
-	}
-	return false
 }

@@ -1,13 +1,16 @@
 package history
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
 
 // leaseLifetime contains the known facts about the lifetime of a lease.
 type leaseLifetime struct {
-	homeNamespace string // "" if unknown
+	operations    []Operation // that name the lease
+	homeNamespace string      // "" if unknown
 	isOneShot     bool
 	// earliestExpiry is the earliest time at which the lease may expire. It is
 	// NeverReturned if the history has no TTL: such a lease does not expire.
@@ -33,10 +36,9 @@ func keyedRequestOf(op Operation) keyedRequest {
 
 // indexedHistory is a history with the facts that concern several locks.
 type indexedHistory struct {
-	operations        []Operation
-	leaseLifetimes    map[string]*leaseLifetime
-	operationsOfLease map[string][]Operation // by lease
-	forceReleases     []Operation
+	operations     []Operation
+	leaseLifetimes map[string]*leaseLifetime
+	forceReleases  []Operation
 	// firstCallOfKey is the earliest call of each request with an idempotency key. This
 	// call may have taken effect, and a later one may only have returned its result.
 	firstCallOfKey map[keyedRequest]int64
@@ -44,10 +46,10 @@ type indexedHistory struct {
 }
 
 func newIndexedHistory(ops []Operation) *indexedHistory {
-	b := &indexedHistory{operations: ops, leaseLifetimes: map[string]*leaseLifetime{}, operationsOfLease: map[string][]Operation{}, firstCallOfKey: map[keyedRequest]int64{}, covered: Counts{}}
+	b := &indexedHistory{operations: ops, leaseLifetimes: map[string]*leaseLifetime{}, firstCallOfKey: map[keyedRequest]int64{}, covered: Counts{}}
 	for _, op := range ops {
 		if op.Lease != "" {
-			b.operationsOfLease[op.Lease] = append(b.operationsOfLease[op.Lease], op)
+			b.leaseLifetime(op.Lease).addOperation(op)
 		}
 		if op.Kind == KindForceRelease {
 			b.forceReleases = append(b.forceReleases, op)
@@ -59,18 +61,13 @@ func newIndexedHistory(ops []Operation) *indexedHistory {
 			b.firstCallOfKey[keyedRequestOf(op)] = op.CalledAt
 		}
 	}
-	for lease, deadline := range b.leaseDeadlines() {
-		b.leaseLifetime(lease).earliestExpiry = deadline
-	}
-	for _, op := range ops {
-		b.noteHomeNamespace(op)
-	}
-	for _, op := range ops {
-		b.noteKnownEnd(op)
+	for _, l := range b.leaseLifetimes {
+		l.findExpiryAndEnd()
 	}
 	return b
 }
 
+// leaseLifetime returns the facts about a lease. There are none about the lease "".
 func (b *indexedHistory) leaseLifetime(lease string) *leaseLifetime {
 	l := b.leaseLifetimes[lease]
 	if l == nil {
@@ -98,28 +95,11 @@ func ReliableDuration(waitedMs, expiresInMs int64) time.Duration {
 	return max(time.Nanosecond, time.Duration(waitedMs+expiresInMs)*time.Millisecond)
 }
 
-// leaseDeadlines returns for each lease the earliest time at which it may have expired:
-// the latest time until which an answer allows the client to rely on it (S3).
-func (b *indexedHistory) leaseDeadlines() map[string]int64 {
-	deadlines := map[string]int64{}
-	for _, op := range b.operations {
-		starts := op.Kind == KindCreate && op.Outcome == OutcomeDone ||
-			op.Kind == KindKeepalive && op.Outcome == OutcomeDone ||
-			op.Kind == KindAcquire && op.Outcome == OutcomeGranted
-		if starts && op.Lease != "" && op.TTL > 0 {
-			deadlines[op.Lease] = max(deadlines[op.Lease], op.CalledAt+int64(op.TTL))
-		}
-	}
-	return deadlines
-}
-
-// noteHomeNamespace records the home namespace of a lease. The groups of other namespaces
-// learn of its end later.
-func (b *indexedHistory) noteHomeNamespace(op Operation) {
-	if op.Lease == "" {
-		return
-	}
-	switch l := b.leaseLifetime(op.Lease); {
+// addOperation records an operation, and the home namespace that it shows. The groups of other
+// namespaces learn of the lease's end later.
+func (l *leaseLifetime) addOperation(op Operation) {
+	l.operations = append(l.operations, op)
+	switch {
 	case op.Kind == KindCreate:
 		l.homeNamespace = op.Namespace
 	case op.Kind == KindAcquire && op.IsOneShot && !l.isOneShot:
@@ -130,16 +110,21 @@ func (b *indexedHistory) noteHomeNamespace(op Operation) {
 	}
 }
 
-func (b *indexedHistory) noteKnownEnd(op Operation) {
-	if op.Lease == "" {
-		return
+// findExpiryAndEnd finds the latest time until which an answer allows the client to rely on the
+// lease (S3), and the first answer that shows its end.
+func (l *leaseLifetime) findExpiryAndEnd() {
+	var deadline int64
+	for _, op := range l.renewals() {
+		deadline = max(deadline, op.CalledAt+int64(op.TTL))
 	}
-	l := b.leaseLifetime(op.Lease)
-	known := op.Outcome == OutcomeLeaseGone && op.Kind != KindRead ||
-		op.Kind == KindRevoke && op.Outcome == OutcomeDone ||
-		op.Kind == KindEvent && op.EventType == EventExpired && l.homeNamespace == op.Namespace
-	if known && op.ReturnedAt < l.knownEndedAt {
-		l.knownEndedAt, l.firstSightOfEnd = op.ReturnedAt, op
+	l.earliestExpiry = cmp.Or(deadline, NeverReturned)
+	for _, op := range l.operations {
+		known := op.Outcome == OutcomeLeaseGone && op.Kind != KindRead ||
+			op.Kind == KindRevoke && op.Outcome == OutcomeDone ||
+			op.Kind == KindEvent && op.EventType == EventExpired && l.homeNamespace == op.Namespace
+		if known && op.ReturnedAt < l.knownEndedAt {
+			l.knownEndedAt, l.firstSightOfEnd = op.ReturnedAt, op
+		}
 	}
 }
 
@@ -147,10 +132,7 @@ func (b *indexedHistory) noteKnownEnd(op Operation) {
 // ended without a cause.
 func (b *indexedHistory) checkLeases() error {
 	for _, op := range b.operations {
-		l := b.leaseLifetimes[op.Lease]
-		if op.Lease == "" || l == nil {
-			continue
-		}
+		l := b.leaseLifetime(op.Lease)
 		alive := op.Kind == KindKeepalive && op.Outcome == OutcomeDone ||
 			op.Kind == KindAcquire && op.Outcome == OutcomeGranted ||
 			op.Kind == KindRelease && op.Outcome == OutcomeReleased && l.homeNamespace == op.Namespace
@@ -160,7 +142,7 @@ func (b *indexedHistory) checkLeases() error {
 		}
 		if op.Outcome == OutcomeLeaseGone && l.earliestExpiry != NeverReturned && op.ReturnedAt < l.earliestExpiry && !b.mayHaveEnded(op, l) {
 			return &Violation{Namespace: op.Namespace, Lock: op.Lock, Rule: "S3",
-				Description: "a lease ended before its TTL, without a request that ends it", Operations: append(b.renewalsOf(op.Lease), op)}
+				Description: "a lease ended before its TTL, without a request that ends it", Operations: append(l.renewals(), op)}
 		}
 	}
 	return nil
@@ -185,13 +167,12 @@ func (b *indexedHistory) mayHaveEnded(gone Operation, l *leaseLifetime) bool {
 		}
 		return false
 	}
-	return slices.ContainsFunc(b.operationsOfLease[gone.Lease], ends) || slices.ContainsFunc(b.forceReleases, ends)
+	return slices.ContainsFunc(l.operations, ends) || slices.ContainsFunc(b.forceReleases, ends)
 }
 
-// renewalsOf returns the successful operations that started or renewed the TTL of a
-// lease.
-func (b *indexedHistory) renewalsOf(lease string) (starts []Operation) {
-	for _, op := range b.operationsOfLease[lease] {
+// renewals returns the successful operations that started or renewed the TTL.
+func (l *leaseLifetime) renewals() (starts []Operation) {
+	for _, op := range l.operations {
 		if op.TTL > 0 && (op.Outcome == OutcomeGranted || op.Outcome == OutcomeDone) {
 			starts = append(starts, op)
 		}
@@ -199,40 +180,30 @@ func (b *indexedHistory) renewalsOf(lease string) (starts []Operation) {
 	return starts
 }
 
-// operationsByLock returns for each lock the operations that can show or end its holds.
-func (b *indexedHistory) operationsByLock() map[HoldRef][]Operation {
-	touched := map[string]map[HoldRef]bool{} // by lease
-	within := map[string]map[HoldRef]bool{}  // by namespace
-	note := func(m map[string]map[HoldRef]bool, key string, name HoldRef) {
-		if m[key] == nil {
-			m[key] = map[HoldRef]bool{}
-		}
-		m[key][name] = true
-	}
+// sortedLocks returns the locks that operations name or list.
+func (b *indexedHistory) sortedLocks() []HoldRef {
+	locks := map[HoldRef]bool{}
 	for _, op := range b.operations {
-		if name := (HoldRef{Namespace: op.Namespace, Lock: op.Lock}); op.Lock != "" {
-			note(touched, op.Lease, name)
-			note(within, op.Namespace, name)
+		if op.Lock != "" {
+			locks[HoldRef{Namespace: op.Namespace, Lock: op.Lock}] = true
 		}
 		for _, l := range op.Answer.ListedLocks {
-			note(within, op.Namespace, HoldRef{Namespace: op.Namespace, Lock: l.Lock})
+			locks[HoldRef{Namespace: op.Namespace, Lock: l.Lock}] = true
 		}
 	}
-	about := map[HoldRef][]Operation{}
+	return slices.SortedFunc(maps.Keys(locks), func(a, b HoldRef) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
+	})
+}
+
+// operationsOnLock returns the operations that can show or end the holds of a lock.
+func (b *indexedHistory) operationsOnLock(namespace, lock string) (ops []Operation) {
+	namesLock := func(op Operation) bool { return op.Namespace == namespace && op.Lock == lock }
 	for _, op := range b.operations {
-		switch {
-		case op.Lock != "":
-			name := HoldRef{Namespace: op.Namespace, Lock: op.Lock}
-			about[name] = append(about[name], op)
-		case op.Kind == KindList:
-			for name := range within[op.Namespace] {
-				about[name] = append(about[name], op)
-			}
-		case op.Kind == KindRevoke && op.Lease != "":
-			for name := range touched[op.Lease] {
-				about[name] = append(about[name], op)
-			}
+		if namesLock(op) || op.Kind == KindList && op.Namespace == namespace ||
+			op.Kind == KindRevoke && slices.ContainsFunc(b.leaseLifetime(op.Lease).operations, namesLock) {
+			ops = append(ops, op)
 		}
 	}
-	return about
+	return ops
 }

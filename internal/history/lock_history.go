@@ -2,6 +2,7 @@ package history
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/anishathalye/porcupine"
@@ -43,14 +44,17 @@ type lockHistory struct {
 	modelSteps []porcupine.Operation // the input of porcupine
 }
 
-func newLockHistory(b *indexedHistory, namespace, lock string, ops []Operation) (*lockHistory, error) {
-	f := &lockHistory{indexedHistory: b, namespace: namespace, lock: lock, lockOperations: ops, grantsByToken: map[int64]*knownGrant{}}
-	for _, op := range ops {
-		if err := f.noteSightings(op); err != nil {
-			return nil, err
+func newLockHistory(b *indexedHistory, namespace, lock string) (*lockHistory, error) {
+	f := &lockHistory{indexedHistory: b, namespace: namespace, lock: lock, grantsByToken: map[int64]*knownGrant{}}
+	f.lockOperations = b.operationsOnLock(namespace, lock)
+	for _, op := range f.lockOperations {
+		for _, h := range f.shownHolders(op) {
+			if err := f.noteSighting(op, h); err != nil {
+				return nil, err
+			}
 		}
 	}
-	slices.SortFunc(f.grants, func(a, b *knownGrant) int { return cmp.Compare(a.token, b.token) })
+	f.grants = slices.SortedFunc(maps.Values(f.grantsByToken), func(a, b *knownGrant) int { return cmp.Compare(a.token, b.token) })
 	for _, g := range f.grants {
 		if err := f.findPossibleAcquires(g); err != nil {
 			return nil, err
@@ -67,42 +71,25 @@ func (f *lockHistory) newViolation(rule, description string, ops ...Operation) e
 	return &Violation{Namespace: f.namespace, Lock: f.lock, Rule: rule, Description: description, Operations: ops}
 }
 
-// noteSightings records the grants that an operation shows.
-func (f *lockHistory) noteSightings(op Operation) error {
-	if op.Outcome == OutcomeUnknown || op.Outcome == OutcomeNotDone {
+// shownHolders returns the grants that an operation shows.
+func (f *lockHistory) shownHolders(op Operation) (shown []Holder) {
+	switch {
+	case op.Outcome == OutcomeUnknown, op.Outcome == OutcomeNotDone:
 		return nil
-	}
-	show := func(h Holder) error { return f.noteSighting(op, h) }
-	switch op.Kind {
-	case KindAcquire:
-		if op.Outcome == OutcomeGranted {
-			w := requestedModeOf(op)
-			return show(Holder{op.Lease, op.Owner, w.Mode, w.Permits, op.Token})
-		}
-	case KindRelease:
-		if op.Outcome == OutcomeReleased {
-			return show(Holder{Lease: op.Lease, Token: op.Token})
-		}
-	case KindEvent:
-		switch op.EventType {
-		case EventAcquired, EventReleased, EventExpired, EventForced:
-			return show(Holder{Lease: op.Lease, Owner: op.Owner, Mode: op.Requested.Mode, Token: op.Token})
-		}
-		return nil
+	case op.Kind == KindAcquire && op.Outcome == OutcomeGranted:
+		w := requestedModeOf(op)
+		return []Holder{{op.Lease, op.Owner, w.Mode, w.Permits, op.Token}}
+	case op.Kind == KindRelease && op.Outcome == OutcomeReleased:
+		return []Holder{{Lease: op.Lease, Token: op.Token}}
+	case slices.Contains([]EventType{EventAcquired, EventReleased, EventExpired, EventForced}, op.EventType):
+		return []Holder{{Lease: op.Lease, Owner: op.Owner, Mode: op.Requested.Mode, Token: op.Token}}
 	}
 	for _, e := range op.Answer.EndedHolds {
 		if e.Namespace == f.namespace && e.Lock == f.lock {
-			if err := show(Holder{Lease: op.Lease, Token: e.Token}); err != nil {
-				return err
-			}
+			shown = append(shown, Holder{Lease: op.Lease, Token: e.Token})
 		}
 	}
-	for _, h := range append(holdersInList(op, f.lock), op.Answer.Holders...) {
-		if err := show(h); err != nil {
-			return err
-		}
-	}
-	return nil
+	return slices.Concat(shown, holdersInList(op, f.lock), op.Answer.Holders)
 }
 
 // holdersInList returns the holders that a list shows for a lock.
@@ -119,7 +106,6 @@ func (f *lockHistory) noteSighting(op Operation, h Holder) error {
 	if g == nil {
 		g = &knownGrant{token: h.Token, latestAt: op.ReturnedAt}
 		f.grantsByToken[h.Token] = g
-		f.grants = append(f.grants, g)
 	}
 	if g.lease != "" && h.Lease != "" && g.lease != h.Lease {
 		return f.newViolation("S2", "two leases have one token", append(g.sightings, op)...)
@@ -151,8 +137,7 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 		switch {
 		case endedBeforeAnswer(op, g):
 			retried = append(retried, *op)
-		case op.Outcome == OutcomeGranted && op.Token == g.token,
-			op.Outcome == OutcomeUnknown && f.mayHaveRequested(op, g):
+		case g.isAnswerOf(*op), op.Outcome == OutcomeUnknown && f.mayHaveRequested(op, g):
 			g.possibleAcquires = append(g.possibleAcquires, *op)
 		case op.Outcome != OutcomeGranted && op.Outcome != OutcomeUnknown && f.mayHaveRequested(op, g):
 			denied = append(denied, *op)
@@ -168,23 +153,15 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 		// An acquire that was refused or timed out must not be granted later (R13).
 		return f.newViolation("R13", "a grant without an acquire, or after its acquire was refused", append(denied, g.sightings...)...)
 	}
-	g.earliestAt = NeverReturned
-	wants := map[RequestedMode]bool{}
-	for _, c := range g.possibleAcquires {
-		if c.Outcome == OutcomeGranted && c.Token == g.token {
-			wants = map[RequestedMode]bool{requestedModeOf(c): true}
-			break
-		}
-		wants[requestedModeOf(c)] = true
-	}
+	g.earliestAt, g.requestedMode = NeverReturned, requestedModeOf(g.possibleAcquires[0])
 	for _, c := range g.possibleAcquires {
 		g.earliestAt = min(g.earliestAt, f.earliestCall(c))
-	}
-	g.requestedMode = RequestedMode{}
-	if len(wants) == 1 {
-		for w := range wants {
-			g.requestedMode = w
+		if requestedModeOf(c) != g.requestedMode {
+			g.requestedMode = RequestedMode{}
 		}
+	}
+	if i := slices.IndexFunc(g.possibleAcquires, g.isAnswerOf); i >= 0 {
+		g.requestedMode = requestedModeOf(g.possibleAcquires[i])
 	}
 	return nil
 }
@@ -195,10 +172,13 @@ func (g *knownGrant) wasReported(e EventType) bool {
 	return slices.ContainsFunc(g.sightings, func(op Operation) bool { return op.EventType == e })
 }
 
-// isAnswered reports whether an answer has told a client of the grant.
-func (g *knownGrant) isAnswered() bool {
-	return slices.ContainsFunc(g.possibleAcquires, func(c Operation) bool { return c.Outcome == OutcomeGranted && c.Token == g.token })
+// isAnswerOf reports whether an acquire was answered with this grant.
+func (g *knownGrant) isAnswerOf(acquire Operation) bool {
+	return acquire.Outcome == OutcomeGranted && acquire.Token == g.token
 }
+
+// isAnswered reports whether an answer has told a client of the grant.
+func (g *knownGrant) isAnswered() bool { return slices.ContainsFunc(g.possibleAcquires, g.isAnswerOf) }
 
 // endedBeforeAnswer reports whether op may have made the grant g although its answer is
 // another one, because the hold had ended before. A node that missed a grant repeats the
@@ -224,9 +204,9 @@ func (f *lockHistory) mayHaveRequested(op *Operation, g *knownGrant) bool {
 	if g.requestedMode.Mode != "" && requestedModeOf(*op).Mode != g.requestedMode.Mode {
 		return false
 	}
-	l := f.leaseLifetimes[g.lease]
+	l := f.leaseLifetime(g.lease)
 	switch {
-	case op.IsOneShot && l != nil && l.homeNamespace != "" && !l.isOneShot:
+	case op.IsOneShot && l.homeNamespace != "" && !l.isOneShot:
 		return false // the lease existed before
 	case op.Lease != "" && g.lease != "":
 		return op.Lease == g.lease

@@ -56,46 +56,18 @@ func (s *lockState) hasRoomFor(w RequestedMode) bool {
 	used := w.Permits
 	for _, h := range s.currentHolds {
 		used += h.requestedMode.Permits
-		if !areCompatible(h.requestedMode, w, used) {
+		held := h.requestedMode
+		areKnown := held.Mode != "" && w.Mode != ""
+		if areKnown && (held.Mode != w.Mode || w.Mode == ModeExclusive || w.Mode == ModePermit && held.PermitLimit != w.PermitLimit) {
 			return false
 		}
 	}
 	return w.Mode != ModePermit || used <= w.PermitLimit
 }
 
-// areCompatible reports whether two holds can exist at the same time. used is the number
-// of permits of all holds.
-func areCompatible(a, b RequestedMode, used int) bool {
-	switch {
-	case a.Mode == "" || b.Mode == "":
-		return true // one of the modes is unknown
-	case a.Mode != b.Mode:
-		return false
-	}
-	switch a.Mode {
-	case ModeShared:
-		return true
-	case ModePermit:
-		return a.PermitLimit == b.PermitLimit && used <= a.PermitLimit
-	}
-	return false
-}
-
-func (s *lockState) indexOfToken(token int64) int {
-	return slices.IndexFunc(s.currentHolds, func(h modelHold) bool { return h.token == token })
-}
-
-func (s *lockState) withHold(h modelHold) *lockState {
-	next := *s
-	next.currentHolds = append(slices.Clip(s.currentHolds), h)
-	next.lastKnownGrant, next.tokenFloor = h.token, h.token
-	return &next
-}
-
-func (s *lockState) withoutHold(i int) *lockState {
-	next := *s
-	next.currentHolds = slices.Delete(slices.Clone(s.currentHolds), i, i+1)
-	return &next
+// hasHold reports whether a lease holds the lock with a token. lease is "" for any, and token 0.
+func (s *lockState) hasHold(lease string, token int64) bool {
+	return slices.ContainsFunc(s.currentHolds, func(h modelHold) bool { return (lease == "" || h.lease == lease) && (token == 0 || h.token == token) })
 }
 
 // modelStep is an operation in the model. nextState returns the state after the step, or
@@ -114,7 +86,7 @@ func grantStep(hold modelHold, previousToken int64) modelStep {
 		if s.lastKnownGrant != previousToken || hold.token <= s.tokenFloor || !s.hasRoomFor(hold.requestedMode) {
 			return nil
 		}
-		return s.withHold(hold)
+		return &lockState{append(slices.Clip(s.currentHolds), hold), hold.token, hold.token}
 	}}
 }
 
@@ -122,17 +94,11 @@ func grantStep(hold modelHold, previousToken int64) modelStep {
 // remain.
 func endStep(tokens []int64, endsAllHolds bool) modelStep {
 	return modelStep{text: fmt.Sprint("end ", tokens), nextState: func(s *lockState) *lockState {
-		for _, token := range tokens {
-			i := s.indexOfToken(token)
-			if i < 0 {
-				return nil
-			}
-			s = s.withoutHold(i)
-		}
-		if endsAllHolds && len(s.currentHolds) > 0 {
+		left := slices.DeleteFunc(slices.Clone(s.currentHolds), func(h modelHold) bool { return slices.Contains(tokens, h.token) })
+		if len(left) != len(s.currentHolds)-len(tokens) || endsAllHolds && len(left) > 0 {
 			return nil
 		}
-		return s
+		return &lockState{left, s.lastKnownGrant, s.tokenFloor}
 	}}
 }
 
@@ -148,15 +114,13 @@ func factStep(text string, isTrue func(s *lockState) bool) modelStep {
 
 // holdExists is shown by an answer that a token is valid.
 func holdExists(token int64) modelStep {
-	return factStep(fmt.Sprint("holds ", token), func(s *lockState) bool { return s.indexOfToken(token) >= 0 })
+	return factStep(fmt.Sprint("holds ", token), func(s *lockState) bool { return s.hasHold("", token) })
 }
 
 // leaseHoldsNothing is an answer that a lease does not hold the lock, or not with this
 // token. lease is "" for any, and token 0.
 func leaseHoldsNothing(lease string, token int64) modelStep {
-	return factStep(fmt.Sprintf("%s does not hold %d", lease, token), func(s *lockState) bool {
-		return !slices.ContainsFunc(s.currentHolds, func(h modelHold) bool { return (lease == "" || h.lease == lease) && (token == 0 || h.token == token) })
-	})
+	return factStep(fmt.Sprintf("%s does not hold %d", lease, token), func(s *lockState) bool { return !s.hasHold(lease, token) })
 }
 
 // refusalStep is an acquire without a wait that was refused because of the holders alone, so
@@ -183,12 +147,7 @@ func readStep(holders []Holder, lastToken int64) modelStep {
 		if !same || (lastToken != 0 && lastToken < s.tokenFloor) {
 			return nil
 		}
-		if lastToken <= s.tokenFloor {
-			return s
-		}
-		next := *s
-		next.tokenFloor = lastToken
-		return &next
+		return &lockState{s.currentHolds, s.lastKnownGrant, max(s.tokenFloor, lastToken)}
 	}}
 }
 

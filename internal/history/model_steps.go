@@ -28,12 +28,13 @@ func (f *lockHistory) buildSearch() {
 				forced[keyedRequestOf(op)] = true
 				f.addForceRelease(op)
 			}
-		case f.deniesLease(&op):
+		case op.Outcome == OutcomeNotHolder && (op.Kind == KindRelease || op.Kind == KindForceRelease):
 			f.covered["denials"]++
-			f.addStep(leaseHoldsNothing(op.Lease, tokenNamed(op)), op.CalledAt, op.ReturnedAt, op)
-		case op.Kind == KindForceRelease && op.Outcome == OutcomeNotHolder:
+			f.addStep(leaseHoldsNothing(op.Lease, op.Token), op.CalledAt, op.ReturnedAt, op)
+		case op.Outcome == OutcomeLeaseGone && f.leaseLifetime(op.Lease).homeNamespace == f.namespace:
+			// Outside of its home namespace, a lease can have holds for a while after its end.
 			f.covered["denials"]++
-			f.addStep(leaseHoldsNothing("", op.Token), op.CalledAt, op.ReturnedAt, op)
+			f.addStep(leaseHoldsNothing(op.Lease, 0), op.CalledAt, op.ReturnedAt, op)
 		case op.Kind == KindRead && op.Outcome == OutcomeDone && !op.IsStale:
 			f.covered["reads"]++
 			f.addStep(readStep(op.Answer.Holders, op.Answer.LastToken), op.CalledAt, op.ReturnedAt, op)
@@ -47,13 +48,6 @@ func (f *lockHistory) buildSearch() {
 	}
 }
 
-func tokenNamed(op Operation) int64 {
-	if op.Outcome == OutcomeNotHolder {
-		return op.Token
-	}
-	return 0 // the lease has ended, so it holds no token at all
-}
-
 func (f *lockHistory) addStep(st modelStep, call, ret int64, ops ...Operation) {
 	f.modelSteps = append(f.modelSteps, porcupine.Operation{
 		ClientId: ops[0].Client, Input: st, Call: call, Return: ret, Metadata: ops,
@@ -63,12 +57,9 @@ func (f *lockHistory) addStep(st modelStep, call, ret int64, ops ...Operation) {
 func (f *lockHistory) addGrantSteps(g *knownGrant, previous int64) {
 	f.covered["grants"]++
 	f.addStep(grantStep(modelHold{g.token, g.lease, g.requestedMode}, previous), g.earliestAt, g.latestAt, g.possibleAcquires...)
-	if len(g.possibleAcquires) > 1 {
-		// One acquire made the grant, the others only returned its token.
-		for _, c := range g.possibleAcquires {
-			if c.Outcome == OutcomeGranted && c.Token == g.token {
-				f.addStep(holdExists(g.token), c.CalledAt, c.ReturnedAt, c)
-			}
+	for _, c := range g.possibleAcquires {
+		if len(g.possibleAcquires) > 1 && g.isAnswerOf(c) { // one acquire made the grant, the others only returned its token
+			f.addStep(holdExists(g.token), c.CalledAt, c.ReturnedAt, c)
 		}
 	}
 	if !slices.ContainsFunc(g.possibleAcquires, func(c Operation) bool { return c.Token == g.token }) {

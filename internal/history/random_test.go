@@ -61,8 +61,8 @@ func (w *world) step(lock string) {
 	}
 	// Expired holds end before the next operation.
 	for _, l := range slices.Clone(w.alive[lock]) {
-		if l.expires <= w.now && s.indexOfToken(l.token) >= 0 {
-			s = s.withoutHold(s.indexOfToken(l.token))
+		if l.expires <= w.now && s.hasHold(l.lease, l.token) {
+			s = endStep([]int64{l.token}, false).nextState(s)
 		}
 	}
 	lostAnswer := w.Float64() < w.lost
@@ -83,14 +83,14 @@ func (w *world) step(lock string) {
 		}
 		w.token++
 		base.Outcome, base.Lease, base.Token = OutcomeGranted, fmt.Sprint("lease-", w.next), w.token
-		s = s.withHold(modelHold{w.token, base.Lease, requestedModeOf(base)})
+		s = grantStep(modelHold{w.token, base.Lease, requestedModeOf(base)}, s.lastKnownGrant).nextState(s)
 		w.record(base, lostAnswer)
 		// Clients do not renew, so the lease expires at the earliest permitted time.
 		w.alive[lock] = append(w.alive[lock], lent{base.Lease, w.token, w.now + int64(worldTTL)})
 	case 4, 5, 6:
 		if len(s.currentHolds) > 0 {
 			h := s.currentHolds[w.IntN(len(s.currentHolds))]
-			s = s.withoutHold(s.indexOfToken(h.token))
+			s = endStep([]int64{h.token}, false).nextState(s)
 			base.Kind, base.Outcome, base.Lease, base.Token = KindRelease, OutcomeReleased, h.lease, h.token
 			w.record(base, lostAnswer)
 			break
