@@ -2,9 +2,10 @@ package main
 
 import (
 	"embed"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -29,13 +30,6 @@ import (
 //go:embed deliberate/*.diff
 var deliberateFiles embed.FS
 
-// deliberateMutant is one mutant of the .diff files.
-type deliberateMutant struct {
-	name, brokenRule string
-	killer           namedTest
-	hunks            []diffHunk
-}
-
 // diffHunk is one @@ part of a deliberate mutant.
 type diffHunk struct {
 	file             string
@@ -44,35 +38,32 @@ type diffHunk struct {
 
 var brokenRulePattern = regexp.MustCompile(`^((S[1-6]|R[0-9]+|R-time)(, |: ))+\S`)
 
-func readDeliberateMutants() ([]*deliberateMutant, error) {
-	files, err := deliberateFiles.ReadDir("deliberate")
-	if err != nil {
-		return nil, err
-	}
-	var all []*deliberateMutant
-	for _, f := range files {
-		text, err := deliberateFiles.ReadFile(path.Join("deliberate", f.Name()))
-		if err != nil {
-			return nil, err
-		}
+// deliberateMutants returns all deliberate mutants. The error names each one that no longer applies.
+func deliberateMutants(root string) (all []*mutant, err error) {
+	files, _ := fs.Glob(deliberateFiles, "deliberate/*") // fails only for a malformed pattern
+	for _, file := range files {
+		text, _ := deliberateFiles.ReadFile(file) // an embedded file can always be read
 		mutants, err := parseDeliberateMutants(string(text))
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", f.Name(), err)
+			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 		all = append(all, mutants...)
 	}
-	return all, nil
+	for _, m := range all {
+		err = errors.Join(err, m.applyHunks(root))
+	}
+	return all, err
 }
 
-func parseDeliberateMutants(text string) ([]*deliberateMutant, error) {
-	var mutants []*deliberateMutant
-	var s *deliberateMutant
+func parseDeliberateMutants(text string) ([]*mutant, error) {
+	var mutants []*mutant
+	var s *mutant
 	var h *diffHunk
 	for line := range strings.Lines(text) {
 		mark, rest := line[:1], line[1:]
 		switch {
 		case strings.HasPrefix(line, "== "):
-			s, h = &deliberateMutant{name: strings.TrimSpace(line[3:])}, nil
+			s, h = &mutant{name: strings.TrimSpace(line[3:])}, nil
 			mutants = append(mutants, s)
 		case strings.TrimSpace(line) == "" || mark == "#":
 			h = nil
@@ -99,16 +90,16 @@ func parseDeliberateMutants(text string) ([]*deliberateMutant, error) {
 	return mutants, nil
 }
 
-// applyToSource changes the source, or returns an error if the mutant no longer applies.
-func (s *deliberateMutant) applyToSource(root string) (*mutant, error) {
-	m := &mutant{name: s.name, brokenRule: s.brokenRule, killer: s.killer, changedFiles: make(map[string]string)}
-	for i := range s.hunks {
-		h := &s.hunks[i]
+// applyHunks sets changedFiles, or returns an error if the mutant no longer applies.
+func (m *mutant) applyHunks(root string) error {
+	m.changedFiles = make(map[string]string)
+	for i := range m.hunks {
+		h := &m.hunks[i]
 		text, ok := m.changedFiles[h.file]
 		if !ok {
 			raw, err := os.ReadFile(filepath.Join(root, h.file))
 			if err != nil {
-				return nil, fmt.Errorf("mutant %s no longer applies: %w", s.name, err)
+				return fmt.Errorf("mutant %s no longer applies: %w", m.name, err)
 			}
 			text = string(raw)
 		}
@@ -116,32 +107,15 @@ func (s *deliberateMutant) applyToSource(root string) (*mutant, error) {
 		old := "\n" + h.oldText.String()
 		before, after, _ := strings.Cut("\n"+text, old)
 		if n := strings.Count("\n"+text, old); n != 1 || old == "\n" {
-			return nil, fmt.Errorf("mutant %s no longer applies: its old lines occur %d times in %s:%s", s.name, n, h.file, old)
+			return fmt.Errorf("mutant %s no longer applies: its old lines occur %d times in %s:%s", m.name, n, h.file, old)
 		}
 		if i == 0 {
 			m.file, m.line = h.file, 1+strings.Count(before, "\n")
 		}
 		m.changedFiles[h.file] = strings.TrimPrefix(before+"\n"+h.newText.String()+after, "\n")
 	}
-	if len(s.hunks) == 0 || m.brokenRule == "" {
-		return nil, fmt.Errorf("mutant %s breaks no rule, or changes nothing", s.name)
+	if len(m.hunks) == 0 || m.brokenRule == "" {
+		return fmt.Errorf("mutant %s breaks no rule, or changes nothing", m.name)
 	}
-	return m, nil
-}
-
-// deliberateMutants returns all deliberate mutants.
-func deliberateMutants(root string) ([]*mutant, error) {
-	diffs, err := readDeliberateMutants()
-	if err != nil {
-		return nil, err
-	}
-	var mutants []*mutant
-	for _, s := range diffs {
-		m, err := s.applyToSource(root)
-		if err != nil {
-			return nil, err
-		}
-		mutants = append(mutants, m)
-	}
-	return mutants, nil
+	return nil
 }

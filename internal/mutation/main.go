@@ -66,21 +66,17 @@ func runCommandLine(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	root, err := os.Getwd()
-	if err != nil {
-		return err
-	}
-	run := mutationRun{moduleRoot: root}
+	var run mutationRun
 	if run.suites, err = chooseSuites(*by); err != nil {
 		return err
 	}
 	var mutants []*mutant
 	switch args[0] {
 	case "machine":
-		mutants, err = machineMutantsOfPackages(root, strings.Split(*in, ","))
+		mutants, err = machineMutantsOfPackages(".", strings.Split(*in, ","))
 		run.wantedCount, run.wantedPercent = cmp.Or(*n, 200), 85
 	case "deliberate":
-		mutants, err = deliberateMutants(root)
+		mutants, err = deliberateMutants(".")
 		run.wantedCount, run.wantedPercent = cmp.Or(*n, len(mutants)), 100
 	default:
 		return fmt.Errorf("%s", usageText)

@@ -21,6 +21,8 @@ type mutant struct {
 	survivalReason string
 	// killer is the test that is tried first. It is zero if the mutant names none.
 	killer namedTest
+	// hunks are the changes of a deliberate mutant.
+	hunks []diffHunk
 }
 
 // namedTest is a test or subtest of a suite. An empty name stands for all tests of the suite.

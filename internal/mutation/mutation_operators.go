@@ -52,10 +52,7 @@ func machineMutantsOfPackages(root string, dirs []string) ([]*mutant, error) {
 	}
 	var mutants []*mutant
 	for _, dir := range dirs {
-		paths, err := filepath.Glob(filepath.Join(root, dir, "*.go"))
-		if err != nil {
-			return nil, err
-		}
+		paths, _ := filepath.Glob(filepath.Join(root, dir, "*.go")) // a malformed pattern finds none
 		if len(paths) == 0 {
 			return nil, fmt.Errorf("no Go files in %q", dir)
 		}

@@ -15,7 +15,6 @@ import (
 
 // mutationRun runs mutants against test suites.
 type mutationRun struct {
-	moduleRoot    string
 	suites        []testSuite
 	wantedCount   int // of mutants that compile
 	wantedPercent int // of killed ones
@@ -69,7 +68,7 @@ func (d *mutationRun) isCovered(m *mutant) bool {
 // its package, until one fails. It prints the result.
 func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, error) {
 	began := time.Now()
-	overlay, err := m.writeOverlay(d.moduleRoot, d.workDir)
+	overlay, err := m.writeOverlay(d.workDir)
 	if err != nil {
 		return "", err
 	}
@@ -104,20 +103,16 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 
 // writeOverlay writes the mutated files, and returns the path of the overlay file for the
 // go command.
-func (m *mutant) writeOverlay(root, dir string) (string, error) {
-	var overlay struct{ Replace map[string]string }
-	overlay.Replace = make(map[string]string)
+func (m *mutant) writeOverlay(dir string) (string, error) {
+	replaced := make(map[string]string)
 	for file, text := range m.changedFiles {
 		to := filepath.Join(dir, strings.ReplaceAll(file, "/", "-"))
 		if err := os.WriteFile(to, []byte(text), 0o644); err != nil {
 			return "", err
 		}
-		overlay.Replace[filepath.Join(root, file)] = to
+		replaced[file] = to
 	}
-	raw, err := json.Marshal(overlay)
-	if err != nil {
-		return "", err
-	}
+	raw, _ := json.Marshal(map[string]any{"Replace": replaced}) // strings always have a JSON form
 	path := filepath.Join(dir, "overlay.json")
 	return path, os.WriteFile(path, raw, 0o644)
 }

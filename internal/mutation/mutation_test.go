@@ -31,8 +31,7 @@ func root(t *testing.T) string {
 // also requires a new version of the mutant, and the rule keeps its test. A suite must run
 // the mutated code, or the mutant would be left out without notice.
 func TestDeliberateMutantsApply(t *testing.T) {
-	dir := root(t)
-	mutants, err := readDeliberateMutants()
+	mutants, err := deliberateMutants(root(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,25 +40,20 @@ func TestDeliberateMutantsApply(t *testing.T) {
 		t.Fatal(err)
 	}
 	names := make(map[string]bool)
-	for _, s := range mutants {
-		if names[s.name] {
-			t.Errorf("two mutants have the name %s", s.name)
+	for _, m := range mutants {
+		if names[m.name] {
+			t.Errorf("two mutants have the name %s", m.name)
 		}
-		names[s.name] = true
-		m, err := s.applyToSource(dir)
-		if err != nil {
-			t.Error(err)
-			continue
-		}
+		names[m.name] = true
 		if !run.isCovered(m) {
-			t.Errorf("no suite runs %s, in which mutant %s is", m.file, s.name)
+			t.Errorf("no suite runs %s, in which mutant %s is", m.file, m.name)
 		}
 		for file, text := range m.changedFiles {
 			formatted, err := format.Source([]byte(text))
 			if err != nil {
-				t.Errorf("mutant %s: %s: %v", s.name, file, err)
+				t.Errorf("mutant %s: %s: %v", m.name, file, err)
 			} else if string(formatted) != text {
-				t.Errorf("mutant %s leaves %s not formatted", s.name, file)
+				t.Errorf("mutant %s leaves %s not formatted", m.name, file)
 			}
 		}
 	}
@@ -115,7 +109,7 @@ func testsOfPackage(t *testing.T, dir fs.FS) (names []string) {
 // functions in other files.
 func TestDeliberateMutantsCompile(t *testing.T) {
 	dir := root(t)
-	mutants, err := readDeliberateMutants()
+	mutants, err := deliberateMutants(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,11 +136,7 @@ func TestDeliberateMutantsCompile(t *testing.T) {
 		}
 		return file
 	}
-	for _, s := range mutants {
-		m, err := s.applyToSource(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+	for _, m := range mutants {
 		for changed, text := range m.changedFiles {
 			changed = filepath.Join(dir, changed)
 			checked := []*ast.File{parse(changed, text)}
@@ -166,7 +156,7 @@ func TestDeliberateMutantsCompile(t *testing.T) {
 			}
 			conf := types.Config{Importer: compiled, Error: func(err error) {
 				if problem := err.(types.Error); fset.File(problem.Pos).Name() == changed {
-					t.Errorf("mutant %s does not compile: %v", s.name, err)
+					t.Errorf("mutant %s does not compile: %v", m.name, err)
 				}
 			}}
 			_, _ = conf.Check(checked[0].Name.Name, fset, checked, nil) // Error gets all errors
@@ -176,7 +166,7 @@ func TestDeliberateMutantsCompile(t *testing.T) {
 
 // A rule or promise without a deliberate mutant might not be tested at all.
 func TestEveryRuleHasADeliberateMutant(t *testing.T) {
-	mutants, err := readDeliberateMutants()
+	mutants, err := deliberateMutants(root(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func (s *testSuite) coversMutant(m *mutant) bool {
 func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overlay string) (failure string, err error) {
 	original, mutated := filepath.Join(d.workDir, s.name+".test"), filepath.Join(d.workDir, "mutant.test")
 	if _, err := os.Stat(original); err != nil {
-		if err := s.compile(ctx, d, original, ""); err != nil {
+		if err := s.compile(ctx, original, ""); err != nil {
 			return "", fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
 		}
 	}
@@ -85,7 +85,7 @@ func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overla
 		}
 		d.timeouts[key] = 10*time.Second + 5*time.Since(began)
 	}
-	if err := s.compile(ctx, d, mutated, overlay); err != nil {
+	if err := s.compile(ctx, mutated, overlay); err != nil {
 		return "", err
 	}
 	failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
@@ -100,10 +100,9 @@ var errDoesNotCompile = errors.New("does not compile")
 
 // compile writes the test binary of the suite. overlay is "" for a binary without a mutant. Most of
 // a mutant's time is spent here, so inlining and debug information are left out.
-func (s *testSuite) compile(ctx context.Context, d *mutationRun, binary, overlay string) error {
+func (s *testSuite) compile(ctx context.Context, binary, overlay string) error {
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay="+overlay,
 		"-vet=off", "-gcflags=lockd/...=-l -dwarf=false", "-ldflags=-s -w", "./"+s.dir)
-	cmd.Dir = d.moduleRoot
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w: %s", errDoesNotCompile, err, out))
 	}
@@ -123,7 +122,7 @@ func (s *testSuite) runTests(ctx context.Context, d *mutationRun, binary, test s
 	cmd := exec.CommandContext(ctx, "sh", append([]string{
 		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
 	}, s.testArgs...)...)
-	cmd.Dir, cmd.Env = filepath.Join(d.moduleRoot, s.dir), append(os.Environ(), "TMPDIR="+d.workDir)
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+d.workDir)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return ""
