@@ -71,7 +71,6 @@ func (d *simulatedDisk) drawSyncTime() time.Duration {
 type diskWriter struct {
 	node            *simulatedNode
 	pendingWrites   []ownedWrite
-	needsSync       bool
 	isWriting       bool
 	finishHungWrite func() // nil: no write hangs
 }
@@ -86,7 +85,6 @@ type ownedWrite struct {
 func (w *diskWriter) submitWrites(g *replicaShell, writes []consensus.ReplicaWrite) {
 	for _, x := range writes {
 		w.pendingWrites = append(w.pendingWrites, ownedWrite{x, g})
-		w.needsSync = w.needsSync || x.Sync
 	}
 	if len(w.pendingWrites) > 0 && !w.isWriting {
 		w.isWriting = true
@@ -100,8 +98,8 @@ func (w *diskWriter) dropWritesOf(g *replicaShell) {
 }
 
 func (w *diskWriter) startWrite() {
-	writes, sync := w.pendingWrites, w.needsSync
-	w.pendingWrites, w.needsSync = nil, false
+	writes := w.pendingWrites
+	w.pendingWrites = nil
 	var parts []storage.GroupWrite
 	for _, x := range writes {
 		parts = append(parts, x.GroupWrite)
@@ -111,20 +109,15 @@ func (w *diskWriter) startWrite() {
 		return
 	}
 	w.node.traceEvent("write", uint64(len(parts)), 0, nil)
-	finish := func() { w.finishWrite(writes, sync) }
-	if w.node.disk.isHung {
-		w.finishHungWrite = finish
-	} else {
-		w.node.scheduleAfter(w.node.disk.drawSyncTime(), finish)
-	}
+	w.node.scheduleAfter(w.node.disk.drawSyncTime(), func() { w.finishWrite(writes) })
 }
 
-func (w *diskWriter) finishWrite(writes []ownedWrite, sync bool) {
+func (w *diskWriter) finishWrite(writes []ownedWrite) {
 	if w.node.disk.isHung {
-		w.finishHungWrite = func() { w.finishWrite(writes, sync) }
+		w.finishHungWrite = func() { w.finishWrite(writes) }
 		return
 	}
-	if sync { // makes the changes of WriteUnsynced durable
+	if slices.ContainsFunc(writes, func(x ownedWrite) bool { return x.Sync }) { // makes the changes of WriteUnsynced durable
 		if err := w.node.disk.store.Write(nil, true); err != nil {
 			w.node.failProcess(err)
 			return

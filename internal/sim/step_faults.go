@@ -138,19 +138,15 @@ func (s *Sim) proposeDuplicate(group consensus.GroupID, data []byte, probability
 		return
 	}
 	s.scheduleAfter(s.randomDuration(0, 30*time.Second), func() {
-		if s.clientsEnding {
+		n := s.leaderOf(group)
+		if s.clientsEnding || n == nil || n.load.isPaused {
 			return
 		}
-		for _, n := range s.nodes {
-			if g := n.hostedGroups[group]; n.bootID != 0 && !n.load.isPaused && g != nil && g.status.IsLeading {
-				s.eventCounts["late duplicates"]++
-				if cmd, err := lease.DecodeCommand(data); err == nil && moveOfCommand(cmd) != nil {
-					s.eventCounts["late duplicates of steps of moves"]++
-				}
-				g.Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
-				return
-			}
+		s.eventCounts["late duplicates"]++
+		if cmd, err := lease.DecodeCommand(data); err == nil && moveOfCommand(cmd) != nil {
+			s.eventCounts["late duplicates of steps of moves"]++
 		}
+		n.hostedGroups[group].Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
 	})
 }
 
