@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -125,16 +124,6 @@ func (n *simulatedNode) traceEvent(eventName string, a, b uint64, text func() st
 	n.sim.traceEvent(n, eventName, a, b, text)
 }
 
-// randomSource gives the processes their random ids.
-type randomSource struct{ sim *Sim }
-
-func (r randomSource) Read(p []byte) (int, error) {
-	for part := range slices.Chunk(p, 8) {
-		copy(part, binary.LittleEndian.AppendUint64(nil, r.sim.rng.Uint64()))
-	}
-	return len(p), nil
-}
-
 // startProcess starts a process with the data of the disk, unless one runs.
 func (n *simulatedNode) startProcess() {
 	if n.isOutOfService || n.bootID != 0 {
@@ -177,7 +166,7 @@ func (n *simulatedNode) enterCluster() error {
 	}
 	n.clusterCore = sharding.NewCore(sharding.CoreConfig{
 		Requests: routing.Config{
-			Self: n.id, Boot: n.bootID, Now: n.localClock, AfterFunc: n.afterFunc, RandomSource: randomSource{n.sim},
+			Self: n.id, Boot: n.bootID, Now: n.localClock, AfterFunc: n.afterFunc, RandomSource: n.sim.randomSource,
 			WallClock: func() time.Time { return time.Unix(1_800_000_000, 0).Add(n.sim.now + n.clock.wallClockOffset) },
 		},
 		DataGroups: datagroup.Config{ElectionTimeout: n.sim.electionTimeout(), EntryBudget: n.sim.recordBudget()},

@@ -158,7 +158,7 @@ func (s *Sim) undrainNodes() {
 // requestNewChange requests a change with a new idempotency key.
 func (s *Sim) requestNewChange(req api.ChangeRequest) {
 	nonce := make([]byte, 16)
-	_, _ = randomSource{s}.Read(nonce)
+	_, _ = s.randomSource.Read(nonce)
 	s.requestChange(req, nonce, 3)
 }
 

@@ -73,7 +73,7 @@ const maxJoinRetryTime = 2 * time.Second
 // an answer arrives.
 func (n *simulatedNode) requestToJoin() error {
 	s := n.sim
-	payload, err := sharding.NewJoinRequest(n.disk.store, randomSource{s}, &shardpb.Node{Name: n.name, Listen: n.name, PeerListen: n.name, Format: lease.Format}, "")
+	payload, err := sharding.NewJoinRequest(n.disk.store, s.randomSource, &shardpb.Node{Name: n.name, Listen: n.name, PeerListen: n.name, Format: lease.Format}, "")
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -60,6 +61,7 @@ type Report struct {
 type Sim struct {
 	cfg             Config
 	rng             *rand.Rand
+	randomSource    *rand.ChaCha8     // of rng, and of the random ids of processes
 	now             time.Duration     // true time, which no node can read
 	eventQueue      []*scheduledEvent // the next one is the last
 	taskCount       uint64            // numbers client tasks and remote calls
@@ -138,8 +140,9 @@ func Run(cfg Config) (r *Report, err error) {
 }
 
 func newSimulation(cfg Config) *Sim {
+	source := rand.NewChaCha8(sha256.Sum256(fmt.Append(nil, cfg.Seed)))
 	return &Sim{
-		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x10cd)), historyDigest: xxhash.New(), eventCounts: make(history.Counts),
+		cfg: cfg, rng: rand.New(source), randomSource: source, historyDigest: xxhash.New(), eventCounts: make(history.Counts),
 		world:  &users.World{Namespaces: namespaces, Pause: 400 * time.Millisecond, History: &history.OperationLog{}},
 		faults: activeFaults{refusesProposalsUntil: make(map[consensus.GroupID]time.Duration)},
 	}
