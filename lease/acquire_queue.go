@@ -368,8 +368,8 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 			granted[i] = s.mustLockEntry(l.id, w.lock)
 		}
 	}
-	first := !l.ttlStarted && r.transactionID == (TransactionID{})
-	if r.transactionID == (TransactionID{}) {
+	first := !l.ttlStarted && !r.isPrepare()
+	if first {
 		s.startLeaseTTL(l)
 	}
 	s.answerWithGrant(l, r.attempts, AttemptResult{grantedEntries: granted, isFirstGrant: first})

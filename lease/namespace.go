@@ -69,24 +69,21 @@ func (rs hashRanges) withRanges(others hashRanges) hashRanges {
 // withoutRanges returns the parts of rs that are not in others.
 func (rs hashRanges) withoutRanges(others hashRanges) (left hashRanges) {
 	j := 0
+nextRange:
 	for _, r := range rs {
 		for j < len(others) && others[j].Last < r.First {
 			j++
 		}
-		rest := true
 		for k := j; k < len(others) && others[k].First <= r.Last; k++ {
 			if r.First < others[k].First {
 				left = append(left, HashRange{First: r.First, Last: others[k].First - 1})
 			}
 			if others[k].Last >= r.Last {
-				rest = false
-				break
+				continue nextRange
 			}
 			r.First = others[k].Last + 1
 		}
-		if rest {
-			left = append(left, r)
-		}
+		left = append(left, r)
 	}
 	return left
 }
@@ -112,6 +109,9 @@ func itemsIn[T any](tree *btree.BTreeG[T], in hashRanges, keyOf func(hash uint64
 func InRanges(parts []*leasepb.HashRange, hash uint64) bool {
 	return slices.ContainsFunc(parts, func(r *leasepb.HashRange) bool { return r.First <= hash && hash <= r.Last })
 }
+
+// RangesOf returns the hashes in the ranges of a message, as ascending ranges without overlaps.
+func RangesOf(parts []*leasepb.HashRange) []HashRange { return newHashRanges(parts) }
 
 // SubtractRanges returns the parts of some that are not in others. Both must be
 // ascending, without overlaps.

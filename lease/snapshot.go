@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // Snapshot is the state at one moment. Another goroutine may use it while Apply runs.
@@ -248,16 +249,10 @@ func codeNumber[T ~int32 | ~int64 | ~uint8 | ~uint64](c *snapshotCodec, n *T) {
 }
 
 func codeSigned(c *snapshotCodec, n *int64) {
-	if !c.isReading {
-		c.fields = binary.AppendVarint(c.fields, *n)
-		return
+	unsigned := protowire.EncodeZigZag(*n)
+	if codeNumber(c, &unsigned); c.isReading {
+		*n = protowire.DecodeZigZag(unsigned)
 	}
-	value, size := binary.Varint(c.fields)
-	if size <= 0 {
-		c.failCorrupt("a number is cut off or too large")
-		return
-	}
-	*n, c.fields = value, c.fields[size:]
 }
 
 // codeBytes writes or reads bytes whose number is fixed.
@@ -317,6 +312,14 @@ func (c *snapshotCodec) codeFlags(flags ...*bool) {
 			*f = b[0]&(1<<i) != 0
 		}
 	}
+}
+
+// allocated returns the value that a pointer field refers to. A reader makes a new one.
+func allocated[T any](c *snapshotCodec, field **T) *T {
+	if c.isReading {
+		*field = new(T)
+	}
+	return *field
 }
 
 // codeList writes or reads the length of a list, and its items.

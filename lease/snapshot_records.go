@@ -54,16 +54,7 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	if c.hasRecord(recordIndexes, s.lockIndexes.least != 0 || s.lockIndexes.removed != nil) {
 		s.codeIndexes(c)
 	}
-	for i := 0; c.hasRecord(recordEndedMove, i < len(s.endedMoves)); i++ {
-		if c.isReading {
-			s.endedMoves = append(s.endedMoves, endedMove{})
-		}
-		m := &s.endedMoves[i]
-		m.HashRange.code(c)
-		codeNumber(c, &m.number)
-		codeNumber(c, &m.finalStep)
-		c.endRecord()
-	}
+	codeSlice(c, recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)
 	codeTree(c, recordLease, s.leases, (*lease).code)
 	codeTree(c, recordLock, s.locks, (*lockRecord).code)
 	codeTree(c, recordRequest, s.queuedRequests, (*queuedRequest).code)
@@ -83,11 +74,10 @@ func (c *snapshotCodec) checkFormat(format uint64, dependsOnIt bool) {
 func codeTree[T any](c *snapshotCodec, kind byte, tree *btree.BTreeG[*T], code func(*T, *snapshotCodec)) {
 	if !c.isReading {
 		for record := range tree.Scan {
-			c.hasRecord(kind, true)
-			code(record, c)
-			if c.err != nil {
-				return
+			if !c.hasRecord(kind, true) {
+				break // the writer has failed
 			}
+			code(record, c)
 		}
 		return
 	}
@@ -100,14 +90,19 @@ func codeTree[T any](c *snapshotCodec, kind byte, tree *btree.BTreeG[*T], code f
 	}
 }
 
-// codePointers is codeTree for a list.
-func codePointers[T any](c *snapshotCodec, kind byte, list *[]*T, code func(*T, *snapshotCodec)) {
+// codeSlice is codeTree for a slice.
+func codeSlice[T any](c *snapshotCodec, kind byte, list *[]T, code func(*T, *snapshotCodec)) {
 	for i := 0; c.hasRecord(kind, i < len(*list)); i++ {
 		if c.isReading {
-			*list = append(*list, new(T))
+			*list = append(*list, *new(T))
 		}
-		code((*list)[i], c)
+		code(&(*list)[i], c)
 	}
+}
+
+// codePointers is codeSlice for a slice of pointers.
+func codePointers[T any](c *snapshotCodec, kind byte, list *[]*T, code func(*T, *snapshotCodec)) {
+	codeSlice(c, kind, list, func(record **T, c *snapshotCodec) { code(allocated(c, record), c) })
 }
 
 // codeIndexes writes or reads the indexes of the locks that have no record.
@@ -140,6 +135,13 @@ func (r *HashRange) code(c *snapshotCodec) {
 	codeNumber(c, &r.Last)
 }
 
+func (m *endedMove) code(c *snapshotCodec) {
+	m.HashRange.code(c)
+	codeNumber(c, &m.number)
+	codeNumber(c, &m.finalStep)
+	c.endRecord()
+}
+
 func (l *lease) code(c *snapshotCodec) {
 	c.codeBytes(l.id[:])
 	c.codeSharedText(&l.homeNamespace)
@@ -153,21 +155,17 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeSharedText(&l.madeBy)
 	codeNumber(c, &l.remainingMillis)
 	c.endRecord()
-	for i := 0; c.hasRecord(recordLostLock, i < len(l.lostLocks)); i++ {
-		if c.isReading {
-			l.lostLocks = append(l.lostLocks, lostLock{})
-		}
-		l.lostLocks[i].lock.code(c)
-		codeNumber(c, &l.lostLocks[i].token)
-		c.codeText(&l.lostLocks[i].reason)
-		c.endRecord()
-	}
+	codeSlice(c, recordLostLock, &l.lostLocks, (*lostLock).code)
 	if c.hasRecord(recordPartlyReleasedLease, l.endRecord != nil) {
-		if c.isReading {
-			l.endRecord = new(endedLease)
-		}
-		l.endRecord.code(c)
+		allocated(c, &l.endRecord).code(c)
 	}
+}
+
+func (o *lostLock) code(c *snapshotCodec) {
+	o.lock.code(c)
+	codeNumber(c, &o.token)
+	c.codeText(&o.reason)
+	c.endRecord()
 }
 
 func (p *metadataPair) code(c *snapshotCodec) {
@@ -222,27 +220,22 @@ func (l *lockRecord) code(c *snapshotCodec) {
 		}
 	}
 	if c.hasRecord(recordIntent, l.intent != nil) {
-		if c.isReading {
-			l.intent = new(intent)
-		}
-		l.intent.code(c)
+		allocated(c, &l.intent).code(c)
 	}
 }
 
 func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
-	count := uint64(len(l.lockDelays))
-	codeNumber(c, &count)
-	for i := uint64(0); i < count && c.err == nil; i++ {
+	codeList(c, &l.lockDelays, func(item **lockDelay, c *snapshotCodec) {
 		if c.isReading {
-			l.lockDelays = append(l.lockDelays, &lockDelay{name: l.name})
+			*item = &lockDelay{name: l.name}
 		}
-		d := l.lockDelays[i]
+		d := *item
 		codeNumber(c, &d.index)
 		codeNumber(c, &d.delayMillis)
 		codeNumber(c, &d.mode)
 		codeNumber(c, &d.permits)
 		codeNumber(c, &d.remainingMillis)
-	}
+	})
 }
 
 // codeFields writes or reads a lock entry, except the name of its lock.
@@ -303,17 +296,9 @@ func (w *trackedAttempt) code(c *snapshotCodec) {
 	codeNumber(c, &w.waitMillis)
 	hasKey := w.keyHash != nil
 	c.codeFlags(&hasKey)
-	codeOptionalKey(c, &w.keyHash, hasKey)
-}
-
-func codeOptionalKey(c *snapshotCodec, k **KeyHash, isPresent bool) {
-	if !isPresent {
-		return
+	if hasKey {
+		c.codeBytes(allocated(c, &w.keyHash)[:])
 	}
-	if c.isReading {
-		*k = new(KeyHash)
-	}
-	c.codeBytes((*k)[:])
 }
 
 func (w *requestedLock) code(c *snapshotCodec) {
@@ -365,7 +350,9 @@ func (e *endedLease) code(c *snapshotCodec) {
 	codeNumber(c, &e.lockDelayMillis)
 	c.codeText(&e.reason)
 	codeTexts(c, &e.unacknowledged)
-	codeOptionalKey(c, &e.keyHash, hasKey)
+	if hasKey {
+		c.codeBytes(allocated(c, &e.keyHash)[:])
+	}
 	if c.kind == recordPartlyReleasedLease {
 		codeNumber(c, &e.unfinishedNumber)
 	}
