@@ -302,9 +302,10 @@ func appendEvent(b []byte, e *lease.Event) []byte {
 	b = append(b, 0, 0, 0, 0)
 	b = appendText(b, e.Namespace)
 	b = binary.AppendUvarint(b, e.Index)
-	b = append(b, byte(e.Type), byte(e.Mode))
+	b = binary.AppendUvarint(b, uint64(e.Type))
+	b = binary.AppendUvarint(b, uint64(e.Mode))
 	b = binary.AppendUvarint(b, e.Token)
-	b = binary.AppendVarint(b, e.AtUnixMs)
+	b = binary.AppendUvarint(b, uint64(e.AtUnixMs))
 	b = appendText(b, e.Lock)
 	b = append(b, e.Lease[:]...)
 	b = appendText(b, e.Owner)
@@ -323,12 +324,10 @@ func readEvent(b []byte, namespace string) (rest []byte, e *leasepb.Event) {
 		return rest, nil
 	}
 	e = &leasepb.Event{Namespace: namespace, Index: r.uvarint()}
-	e.Type, e.Mode = leasepb.EventType(r[0]), leasepb.Mode(r[1])
-	r = r[2:]
-	e.Token, e.AtUnixMs = r.uvarint(), r.varint()
+	e.Type, e.Mode = leasepb.EventType(r.uvarint()), leasepb.Mode(r.uvarint())
+	e.Token, e.AtUnixMs = r.uvarint(), int64(r.uvarint())
 	e.Lock = string(r.text())
-	e.Lease = slices.Clone(r[:len(lease.ID{})])
-	r = r[len(lease.ID{}):]
+	e.Lease = slices.Clone(r.next(len(lease.ID{})))
 	e.Owner, e.Reason = string(r.text()), string(r.text())
 	return rest, e
 }
@@ -340,21 +339,16 @@ func appendText(b []byte, s string) []byte {
 // eventReader decodes the output of appendEvent in the same process, without errors.
 type eventReader []byte
 
+func (r *eventReader) next(length int) []byte {
+	b := (*r)[:length]
+	*r = (*r)[length:]
+	return b
+}
+
 func (r *eventReader) uvarint() uint64 {
 	v, n := binary.Uvarint(*r)
 	*r = (*r)[n:]
 	return v
 }
 
-func (r *eventReader) varint() int64 {
-	v, n := binary.Varint(*r)
-	*r = (*r)[n:]
-	return v
-}
-
-func (r *eventReader) text() []byte {
-	n := r.uvarint()
-	text := (*r)[:n]
-	*r = (*r)[n:]
-	return text
-}
+func (r *eventReader) text() []byte { return r.next(int(r.uvarint())) }
