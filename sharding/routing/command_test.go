@@ -24,7 +24,7 @@ func TestS6ReservedResultAfterALostAnswer(t *testing.T) {
 		j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}, Token: 5,
 		}}}, 0)
-		s := &search{latest: time.Hour}
+		s := &search{requests: routingCore(nil), latest: time.Hour}
 		if c.lost && j.judge(0, s, Target{Node: here, Term: 1}, nil, consensus.ErrOutcomeUnknown) {
 			t.Fatalf("%s: not sent again", name)
 		}
@@ -59,7 +59,7 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 
 // routingCore returns the Requests of a node that routes by a ring.
 func routingCore(ring *ring.Ring) *Requests {
-	c := NewRequests(Config{Boot: selfBoot, RandomSource: rand.Reader})
+	c := NewRequests(Config{Self: here, Boot: selfBoot, RandomSource: rand.Reader})
 	c.AdoptedTopology.Publish(&Topology{Ring: ring, ClusterFormat: lease.Format})
 	return c
 }
@@ -91,7 +91,7 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 		"direct, the lease is over":       {isDirect: true, isLost: true, code: leasepb.Code_LEASE_NOT_FOUND, isUnknown: true}, // the other group may not know yet
 		"direct, it is granted (again)":   {isDirect: true, isLost: true, code: leasepb.Code_OK},
 	} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{latest: time.Hour}
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{requests: routingCore(nil), latest: time.Hour}
 		j.isDirect = c.isDirect
 		j.question(0, Target{})
 		if c.isLost {
@@ -109,7 +109,7 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 // says that it was never granted.
 func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 	for wasGranted, want := range map[bool]error{false: ErrNoAnswer, true: api.ErrOutcomeUnknown} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{latest: time.Hour}
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{requests: routingCore(nil), latest: time.Hour}
 		j.isDirect, j.acquire.Locks = wasGranted, []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
 		j.question(0, Target{})
 		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true)
@@ -143,7 +143,7 @@ func sentCommand(t *testing.T, j job, to Target) *leasepb.Command {
 // earlier send or its Cancel may still follow.
 func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 	for failure, want := range map[error]int{consensus.ErrUnreachable: 1, consensus.ErrLinkLost: 0, ErrNamespaceMoving: 0} {
-		core, s, leader := routingCore(nil), &search{latest: time.Hour}, Target{Group: 1}
+		core, s, leader := routingCore(nil), &search{requests: routingCore(nil), latest: time.Hour}, Target{Group: 1}
 		j := newCommand(core, withLease(0), 0)
 		first := sentCommand(t, j, leader)
 		j.judge(0, s, leader, nil, failure)
@@ -165,7 +165,7 @@ func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 func TestR27NoRepeatAfterALongPause(t *testing.T) {
 	id, leader := leaseID(1), consensus.ReplicaStatus{Leader: there, Term: 2}
 	j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}, 0)
-	e := &LeaderRequest{job: j, limit: AnswerTimeout, search: search{self: here, latest: AnswerTimeout}}
+	e := &LeaderRequest{job: j, limit: AnswerTimeout, search: search{requests: j.requests, latest: AnswerTimeout}}
 	e.Step(0, leader, RequestEvent{})
 	leader.Term++
 	if a := e.Step(lease.KeyRetention, leader, RequestEvent{Answered: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
@@ -210,7 +210,7 @@ func TestGrantsAreInTheOrderAskedFor(t *testing.T) {
 // R27: no group remembers a direct acquire. If the leader of the home group sent it twice, the first
 // send could be granted after the release of the second.
 func TestR27DirectAcquireIsNotSentTwice(t *testing.T) {
-	m, s := &Message{Command: withLease(0)}, &search{latest: time.Hour}
+	m, s := &Message{Command: withLease(0)}, &search{requests: routingCore(nil), latest: time.Hour}
 	if m.judge(0, s, Target{}, nil, consensus.ErrUnreachable) || !m.judge(0, s, Target{}, nil, consensus.ErrLinkLost) {
 		t.Error("it must be sent again only if it was certainly not applied")
 	}

@@ -55,8 +55,7 @@ var refusalErrors = []struct {
 }
 
 func encodeRefusal(err error) *shardpb.Refusal {
-	var notLeader *consensus.NotLeaderError
-	if errors.As(err, &notLeader) {
+	if notLeader, ok := errors.AsType[*consensus.NotLeaderError](err); ok {
 		return &shardpb.Refusal{Reason: shardpb.RefusalReason_REFUSAL_NOT_LEADER, Leader: uint64(notLeader.Leader), Term: notLeader.Term}
 	}
 	for _, r := range refusalErrors {
@@ -162,8 +161,7 @@ var (
 // decode. It is a *consensus.OutdatedError if a newer version can.
 func UndecodableEntry(index uint64, err error) any {
 	err = fmt.Errorf("entry %d: %w", index, err)
-	var newer *lease.FormatError
-	if errors.As(err, &newer) {
+	if _, isNewer := errors.AsType[*lease.FormatError](err); isNewer {
 		return &consensus.OutdatedError{Err: err}
 	}
 	return err.Error()

@@ -130,7 +130,7 @@ func (e *LeaderRequest) leave(now time.Duration, st consensus.ReplicaStatus, why
 		return RequestAction{Done: true}
 	}
 	e.job, e.left, e.asking, e.limit = then, true, false, until
-	e.search = search{self: e.search.self, group: e.search.group, requests: e.search.requests, follows: e.search.follows, hash: e.firstHash, patience: until, latest: until}
+	e.search = search{group: e.search.group, requests: e.search.requests, follows: e.search.follows, hash: e.firstHash, patience: until, latest: until}
 	return e.Step(now, st, RequestEvent{})
 }
 

@@ -29,9 +29,8 @@ type Target struct {
 // search finds the leader of a group for one request, as often as the request fails. It is
 // a plain value: the time and this node's status of the group are arguments.
 type search struct {
-	self     consensus.NodeID
+	requests *Requests
 	group    consensus.GroupID
-	requests *Requests // nil if the leaders of remote groups are not recorded
 	// follows: the request is for the group that has the hash, also after a move.
 	follows bool
 	hash    uint64
@@ -80,8 +79,8 @@ func (s *search) known(st consensus.ReplicaStatus) Target {
 	t := Target{Group: s.group, Node: st.Leader, Term: st.Term}
 	switch {
 	case st.IsLeading:
-		t.Node, t.Local = s.self, true
-	case st.Leader == s.self:
+		t.Node, t.Local = s.requests.Self, true
+	case st.Leader == s.requests.Self:
 		t.Node = 0 // it will lead soon, or transfers its leadership
 	}
 	if s.hint.Term > t.Term {
@@ -114,24 +113,21 @@ func (s *search) failed(now time.Duration, t Target, err error) {
 		s.patience = s.latest // the namespace moves, which takes longer than an election
 	}
 	s.stopped = t.Local && errors.Is(err, consensus.ErrStopped)
-	var notLeader *consensus.NotLeaderError
-	if errors.As(err, &notLeader) && notLeader.Leader != 0 && notLeader.Leader != s.self {
+	if notLeader, ok := errors.AsType[*consensus.NotLeaderError](err); ok && notLeader.Leader != 0 && notLeader.Leader != s.requests.Self {
 		if h := (Target{Group: s.group, Node: notLeader.Leader, Term: notLeader.Term}); h.Term > s.hint.Term && h != t {
 			s.hint = h
-			if s.requests != nil {
-				s.requests.remoteLeaders.noteLeader(h)
-			}
+			s.requests.remoteLeaders.noteLeader(h)
 			return
 		}
 	}
-	if s.requests != nil && !t.Local {
+	if !t.Local {
 		s.requests.remoteLeaders.forgetLeader(t)
 	}
 }
 
 // moveTo continues with the group that has another hash.
 func (s *search) moveTo(hash uint64) {
-	*s = search{self: s.self, group: s.group, requests: s.requests, follows: true, hash: hash, latest: s.latest}
+	*s = search{group: s.group, requests: s.requests, follows: true, hash: hash, latest: s.latest}
 	s.reroute()
 }
 
@@ -144,7 +140,7 @@ func (s *search) reroute() bool {
 	if group == s.group {
 		return false
 	}
-	*s = search{self: s.self, group: group, requests: s.requests, follows: true, hash: s.hash, latest: s.latest, patience: s.patience}
+	*s = search{group: group, requests: s.requests, follows: true, hash: s.hash, latest: s.latest, patience: s.patience}
 	return true
 }
 

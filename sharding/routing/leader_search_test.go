@@ -13,7 +13,7 @@ func TestStaleLeaderHintIsReplaced(t *testing.T) {
 	core := NewRequests(Config{Self: 4, Now: func() time.Duration { return 0 }})
 	core.AdoptedTopology.Publish(&Topology{DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{1, 2, 3}}}})
 	r := RemoteGroup{requests: core, id: 1}
-	s := search{requests: core, self: 4, group: 1, latest: time.Minute, patience: time.Minute}
+	s := search{requests: core, group: 1, latest: time.Minute, patience: time.Minute}
 	asked := map[consensus.NodeID]int{}
 	for now := time.Duration(0); now < 30*time.Second; now += 5 * time.Millisecond {
 		tg, _, err := s.next(now, r.Status())
@@ -46,7 +46,7 @@ func TestWrongLeaderGuessesAreFollowedByAPause(t *testing.T) {
 	core := NewRequests(Config{Self: 4, Now: func() time.Duration { return 0 }})
 	core.AdoptedTopology.Publish(&Topology{DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{1, 2, 3}}}})
 	r := RemoteGroup{requests: core, id: 1}
-	s := search{requests: core, self: 4, group: 1, latest: time.Minute}
+	s := search{requests: core, group: 1, latest: time.Minute}
 	guesses := map[consensus.NodeID]int{}
 	for now := time.Duration(0); now < 2*RetryPause; now += RetryPause {
 		for range 100 {

@@ -27,7 +27,7 @@ type multiGroupRelease struct {
 	// pendingReleases are the remaining parts; the first one is in progress. A withdrawal
 	// without locks only asks whether the lease exists.
 	pendingReleases []*leasepb.Release
-	currentRequest  job  // of the first part: a *command, or a *reading of the lease
+	currentRequest  job  // of the first part: a *command, or a *QueryRequest for the lease
 	leaseAlive      bool // the home group has confirmed it
 
 	result      *leasepb.Result
@@ -105,16 +105,14 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 }
 
 func (j *multiGroupRelease) currentResult() (*leasepb.Result, error) {
-	switch asked := j.currentRequest.(type) {
-	case *command:
+	if asked, ok := j.currentRequest.(*command); ok {
 		return asked.result, asked.err
-	case *QueryRequest:
-		if errors.Is(asked.Err, lease.ErrLeaseNotFound) {
-			return &leasepb.Result{Code: leasepb.Code_LEASE_NOT_FOUND}, nil
-		}
-		return &leasepb.Result{Code: leasepb.Code_NOT_HOLDER}, asked.Err
 	}
-	return nil, nil
+	err := j.currentRequest.(*QueryRequest).Err
+	if errors.Is(err, lease.ErrLeaseNotFound) {
+		return &leasepb.Result{Code: leasepb.Code_LEASE_NOT_FOUND}, nil
+	}
+	return &leasepb.Result{Code: leasepb.Code_NOT_HOLDER}, err
 }
 
 // judge implements job.
@@ -191,7 +189,8 @@ func (j *multiGroupRelease) planReleaseAll(namespaces []string) {
 func (j *multiGroupRelease) planWithdrawal(locks []*leasepb.LockRef, part *leasepb.Release, r *leasepb.Result) {
 	var asked []*leasepb.ReleaseRef
 	for _, ref := range locks {
-		if requestedToken(part.Locks, ref) == 0 {
+		i := slices.IndexFunc(part.Locks, func(l *leasepb.ReleaseRef) bool { return l.Namespace == ref.Namespace && l.Lock == ref.Lock })
+		if i < 0 || part.Locks[i].Token == 0 {
 			asked = append(asked, &leasepb.ReleaseRef{Namespace: ref.Namespace, Lock: ref.Lock})
 		}
 	}
@@ -203,15 +202,6 @@ func (j *multiGroupRelease) planWithdrawal(locks []*leasepb.LockRef, part *lease
 
 func (j *multiGroupRelease) withdrawal(locks []*leasepb.ReleaseRef) *leasepb.Release {
 	return &leasepb.Release{Lease: j.originalRelease.Lease, Multi: true, Withdraw: true, Locks: locks}
-}
-
-func requestedToken(refs []*leasepb.ReleaseRef, lock *leasepb.LockRef) uint64 {
-	for _, r := range refs {
-		if r.Namespace == lock.Namespace && r.Lock == lock.Lock {
-			return r.Token
-		}
-	}
-	return 0
 }
 
 func toLockRefs(locks []*leasepb.ReleaseRef) (refs []*leasepb.LockRef) {

@@ -49,11 +49,7 @@ func (j *NamespaceScan) judge(now time.Duration, s *search, t Target, answer pro
 
 func (j *NamespaceScan) addAnswer(answer rangedAnswer) {
 	left := j.uncovered
-	var covered []lease.HashRange
-	for _, r := range answer.GetRanges() {
-		covered = append(covered, lease.HashRange{First: r.First, Last: r.Last})
-	}
-	j.uncovered = lease.SubtractRanges(left, covered)
+	j.uncovered = lease.SubtractRanges(left, lease.RangesOf(answer.GetRanges()))
 	if !slices.Equal(left, j.uncovered) {
 		j.answers = append(j.answers, answer)
 	}
@@ -64,10 +60,7 @@ func (j *NamespaceScan) addAnswer(answer rangedAnswer) {
 func (c *Requests) NewNamespaceScans(query proto.Message) (requests []*LeaderRequest, scans []*NamespaceScan) {
 	ring := c.Topology().Ring
 	for _, group := range ring.Groups() {
-		j := &NamespaceScan{QueryRequest: QueryRequest{Query: query}, Group: group}
-		for _, r := range ring.GroupRanges(group) {
-			j.uncovered = append(j.uncovered, lease.HashRange{First: r.First, Last: r.Last})
-		}
+		j := &NamespaceScan{QueryRequest: QueryRequest{Query: query}, Group: group, uncovered: lease.RangesOf(ring.GroupRanges(group))}
 		requests, scans = append(requests, c.NewRequestByHash(j.uncovered[0].First, j)), append(scans, j)
 	}
 	return requests, scans

@@ -61,10 +61,7 @@ func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 		})
 	case *shardpb.ChangeMember:
 		g.ChangeMember(consensus.MemberChangeRequest{MemberChange: DecodeMemberChange(q), BasedOn: q.BasedOn, Done: func(err error) {
-			if err != nil {
-				err = refusedChange(err)
-			}
-			done(&shardpb.SystemApplied{}, err)
+			done(&shardpb.SystemApplied{}, refusedChange(err))
 		}})
 	default:
 		g.Query(q, done)
@@ -94,7 +91,7 @@ func refusedChange(err error) error {
 	switch {
 	case errors.As(err, &notLeader):
 		return err
-	case errors.Is(err, consensus.ErrMembersChanged):
+	case err == nil, errors.Is(err, consensus.ErrMembersChanged):
 		return nil
 	}
 	return errChangeRefused
@@ -116,7 +113,7 @@ func TransferLeadership(g GroupClient, to consensus.NodeID) error {
 	return nil
 }
 
-// Values of shardpb.ChangeMember.Kind.
+// Values of shardpb.ChangeMember.Kind, with which v0.2.0 asks for the change of one node.
 const (
 	addLearnerKind = iota + 1
 	promoteKind
@@ -132,10 +129,7 @@ func EncodeMemberChange(c consensus.MemberChange, basedOn uint64) *shardpb.Chang
 // DecodeMemberChange returns the change that a request asks for. It names no node if the kind
 // is unknown.
 func DecodeMemberChange(q *shardpb.ChangeMember) consensus.MemberChange {
-	c := consensus.MemberChange{Promote: NodeIDs(q.Promote), Remove: NodeIDs(q.Remove)}
-	for _, id := range q.AddLearners {
-		c.AddLearners = append(c.AddLearners, consensus.ReplicaID(id))
-	}
+	c := consensus.MemberChange{AddLearners: convertIDs[consensus.ReplicaID](q.AddLearners), Promote: NodeIDs(q.Promote), Remove: NodeIDs(q.Remove)}
 	node := consensus.NodeID(q.Node)
 	switch q.Kind {
 	case addLearnerKind:
@@ -149,19 +143,16 @@ func DecodeMemberChange(q *shardpb.ChangeMember) consensus.MemberChange {
 }
 
 // NodeNumbers converts the ids of nodes or replicas for a message.
-func NodeNumbers[ID consensus.NodeID | consensus.ReplicaID](ids []ID) (numbers []uint64) {
-	for _, id := range ids {
-		numbers = append(numbers, uint64(id))
-	}
-	return numbers
-}
+func NodeNumbers[ID ~uint64](ids []ID) []uint64 { return convertIDs[uint64](ids) }
 
 // NodeIDs is the opposite of NodeNumbers.
-func NodeIDs(numbers []uint64) (ids []consensus.NodeID) {
-	for _, n := range numbers {
-		ids = append(ids, consensus.NodeID(n))
+func NodeIDs(numbers []uint64) []consensus.NodeID { return convertIDs[consensus.NodeID](numbers) }
+
+func convertIDs[To, From ~uint64](ids []From) (converted []To) {
+	for _, id := range ids {
+		converted = append(converted, To(id))
 	}
-	return ids
+	return converted
 }
 
 // SystemGroup is the id of the group of which every node has a replica.

@@ -103,7 +103,10 @@ func (r *RequestRunner) handle(ev RequestEvent) (hasEnded bool, err error) {
 	if ev.call != nil && !r.takeAnswer(ev.call) {
 		return false, nil
 	}
-	r.stopWatching()
+	if r.unwatch != nil {
+		r.unwatch()
+		r.unwatch = nil
+	}
 	switch isClosed := r.requests.Closed.Load(); {
 	case isClosed && r.group == nil:
 		return true, ErrStopping
@@ -168,13 +171,6 @@ func (r *RequestRunner) takeAnswer(c *Call) bool {
 	c.Reset()
 	r.spare = c
 	return i == len(r.unanswered)
-}
-
-func (r *RequestRunner) stopWatching() {
-	if r.unwatch != nil {
-		r.unwatch()
-		r.unwatch = nil
-	}
 }
 
 // giveUpCalls ends a request. Calls without an answer are not used again, because it can

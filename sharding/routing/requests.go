@@ -113,7 +113,7 @@ func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardReque
 // NewLeaderRequest makes a request to the leader of a group.
 func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
 	limit := c.Now() + AnswerTimeout
-	return &LeaderRequest{search: search{requests: c, self: c.Self, group: group, latest: limit}, job: j, limit: limit}
+	return &LeaderRequest{search: search{requests: c, group: group, latest: limit}, job: j, limit: limit}
 }
 
 // NewRequestByHash makes a request to the leader of the group that has a hash. The
