@@ -3,7 +3,6 @@ package storage
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -44,12 +43,11 @@ func readCommitFile(fs vfs.FS, dir, name string) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-// writeCommitFile replaces the content of a file.
+// writeCommitFile replaces the content of a file. The file belongs to a failStopFS, so an
+// error is final and names the file.
 func writeCommitFile(f vfs.File, content []byte) error {
-	if _, err := f.WriteAt(binary.BigEndian.AppendUint64(content, xxhash.Sum64(content)), 0); err != nil {
-		return fmt.Errorf("write the last commits: %w", err)
-	}
-	return nil
+	_, err := f.WriteAt(binary.BigEndian.AppendUint64(content, xxhash.Sum64(content)), 0)
+	return err
 }
 
 // hasContent reports whether b begins with n undamaged bytes of content.

@@ -74,8 +74,12 @@ func changeDisk[T any](s *failStopFS, what, name string, op func() (T, error)) (
 	if err := s.refuseIfFailed(name); err != nil {
 		return result, err
 	}
-	result, err = op()
-	return result, s.failOnError(what, name, err)
+	if result, err = op(); err != nil {
+		err = fmt.Errorf("storage: %s %s: %w", what, name, err)
+		s.failPermanently(err)
+		s.waitUnlessReported(name)
+	}
+	return result, err
 }
 
 // runOperation is changeDisk for an op without a result.
@@ -89,17 +93,6 @@ func (s *failStopFS) refuseIfFailed(name string) error {
 	if err != nil {
 		s.waitUnlessReported(name)
 	}
-	return err
-}
-
-// failOnError makes the failure permanent if err is an error.
-func (s *failStopFS) failOnError(what, name string, err error) error {
-	if err == nil {
-		return nil
-	}
-	err = fmt.Errorf("storage: %s %s: %w", what, name, err)
-	s.failPermanently(err)
-	s.waitUnlessReported(name)
 	return err
 }
 

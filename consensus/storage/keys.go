@@ -106,15 +106,10 @@ const recordVersion = 1
 
 func encodeSnapshotMeta(m SnapshotMeta) []byte {
 	raftMeta := raftpb.SnapshotMetadata{ConfState: m.ConfState, Index: m.Index, Term: m.Term}
-	const head = 1 + 8 + 8
-	b := make([]byte, head+raftMeta.Size())
-	b[0] = recordVersion
-	binary.BigEndian.PutUint64(b[1:], m.SizeBytes)
-	binary.BigEndian.PutUint64(b[9:], m.Checksum)
-	if _, err := raftMeta.MarshalToSizedBuffer(b[head:]); err != nil {
-		panic(fmt.Sprintf("storage: marshal snapshot metadata: %v", err)) // impossible: the buffer has the right size
-	}
-	return b
+	encoded, _ := raftMeta.Marshal() // raftpb has no field whose encoding can fail
+	b := binary.BigEndian.AppendUint64([]byte{recordVersion}, m.SizeBytes)
+	b = binary.BigEndian.AppendUint64(b, m.Checksum)
+	return append(b, encoded...)
 }
 
 func decodeSnapshotMeta(b []byte) (SnapshotMeta, error) {

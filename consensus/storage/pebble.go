@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/errors/oserror"
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
@@ -159,9 +158,7 @@ func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
 				return err
 			}
 		}
-		if err := s.encodeWrite(w, old, next); err != nil {
-			return err
-		}
+		s.encodeWrite(w, old, next)
 		s.stagedGroups[w.Group] = next
 	}
 	return nil
@@ -169,16 +166,14 @@ func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
 
 // encodeWrite encodes the write of one group into the batch. If two operations have the
 // same key, the later one wins.
-func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) error {
+func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) {
 	last := old.LastIndex
 	if w.InstallSnapshot {
 		s.deleteEntries(w.Group, old.FirstIndex, last+1)
 		last = w.Snapshot.Index
 	}
 	for i := range w.Entries {
-		if err := s.putMessage(groupRecordKey{Group: w.Group, Kind: kindEntry, Index: w.Entries[i].Index}, &w.Entries[i]); err != nil {
-			return err
-		}
+		s.putMessage(groupRecordKey{Group: w.Group, Kind: kindEntry, Index: w.Entries[i].Index}, &w.Entries[i])
 	}
 	if n := len(w.Entries); n > 0 {
 		s.deleteEntries(w.Group, w.Entries[n-1].Index+1, last+1)
@@ -193,9 +188,8 @@ func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) error {
 		s.putRecord(groupRecordKey{Group: w.Group, Kind: kindCompacted}, encodeEntryID(EntryID{Index: next.FirstIndex - 1, Term: next.PreviousTerm}))
 	}
 	if !raft.IsEmptyHardState(w.HardState) {
-		return s.putMessage(groupRecordKey{Group: w.Group, Kind: kindHardState}, &w.HardState)
+		s.putMessage(groupRecordKey{Group: w.Group, Kind: kindHardState}, &w.HardState)
 	}
-	return nil
 }
 
 // sizedMessage is an entry or a hard state.
@@ -205,13 +199,11 @@ type sizedMessage interface {
 }
 
 // putMessage marshals a message directly into the batch, without a copy.
-func (s *PebbleStore) putMessage(key groupRecordKey, m sizedMessage) error {
+func (s *PebbleStore) putMessage(key groupRecordKey, m sizedMessage) {
 	op := s.batch.SetDeferred(key.encodedLen(), m.Size())
 	key.encodeInto(op.Key)
-	if _, err := m.MarshalToSizedBuffer(op.Value); err != nil {
-		return fmt.Errorf("marshal %T: %w", m, err)
-	}
-	return op.Finish()
+	_, _ = m.MarshalToSizedBuffer(op.Value) // raftpb has no field whose encoding can fail
+	_ = op.Finish()                         // fails only for indexed batches, and this one is not
 }
 
 func (s *PebbleStore) putRecord(key groupRecordKey, value []byte) {
@@ -252,23 +244,17 @@ func (s *PebbleStore) commitBatch(sync bool) (err error) {
 		options = pebble.Sync
 	}
 	if err := s.db.Apply(s.batch, options); err != nil {
-		return s.failPermanently(fmt.Errorf("commit: %w", err))
+		s.failStopFS.failPermanently(fmt.Errorf("storage: commit: %w", err))
 	}
 	// Apply returns nil even after a failed fsync, but calls pebbleLogger.Fatalf first.
 	if err := s.failStopFS.fatalError(); err != nil || !sync {
 		return err
 	}
 	if err := writeCommitFile(s.lastSyncedFile, binary.BigEndian.AppendUint64(nil, s.commitNumber)); err != nil {
-		return s.failPermanently(err)
+		return err
 	}
 	s.lastSyncedCommit.Store(s.commitNumber)
 	return nil
-}
-
-// failPermanently makes the store refuse all later changes, and returns its first error.
-func (s *PebbleStore) failPermanently(err error) error {
-	s.failStopFS.failPermanently(fmt.Errorf("storage: %w", err))
-	return s.failStopFS.fatalError()
 }
 
 // checkUsable returns an error if the store is closed or has failed.
@@ -342,34 +328,13 @@ func (s *PebbleStore) DropGroup(id uint64) error {
 	s.mu.Unlock()
 	s.beginCommit()
 	lower, upper := groupBounds(id)
-	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
-		return s.failPermanently(err)
-	}
+	_ = s.batch.DeleteRange(lower, upper, nil) // fails only for indexed batches
 	if err := s.commitBatch(true); err != nil {
 		return err
 	}
 	// After a crash at this point, the next open removes the files.
 	s.snapshotDir.removeReplaced(id, math.MaxUint64, "")
 	return nil
-}
-
-func (s *PebbleStore) CreateSnapshot(group, index uint64) (SnapshotWriter, error) {
-	if err := s.failStopFS.fatalError(); err != nil {
-		return nil, err
-	}
-	return s.snapshotDir.createFile(group, index)
-}
-
-func (s *PebbleStore) OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error) {
-	r, err := s.snapshotDir.openSnapshot(group, meta)
-	if err == nil || !oserror.IsNotExist(err) {
-		return r, err
-	}
-	if now := s.groupState(group).Snapshot; now.Index == meta.Index && now.Checksum == meta.Checksum {
-		err = fmt.Errorf("snapshot %s is missing: %w", s.snapshotDir.snapshotPath(group, meta.Index, meta.Checksum), ErrCorrupt)
-		return nil, asCorruption(s.dataDir, err)
-	}
-	return nil, fmt.Errorf("snapshot of group %d at %d was replaced: %w", group, meta.Index, ErrUnavailable)
 }
 
 func (s *PebbleStore) NodeRecord(key string) ([]byte, error) {
@@ -397,9 +362,7 @@ func (s *PebbleStore) SetNodeRecord(key string, value []byte) error {
 		return err
 	}
 	s.beginCommit()
-	if err := s.batch.Set(nodeRecordKey(key), value, nil); err != nil {
-		return s.failPermanently(err)
-	}
+	_ = s.batch.Set(nodeRecordKey(key), value, nil) // fails only for indexed batches
 	return s.commitBatch(true)
 }
 
@@ -408,13 +371,7 @@ func (s *PebbleStore) LastSyncedCommit() uint64 { return s.lastSyncedCommit.Load
 func (s *PebbleStore) PeerCommits() map[uint64]StoreCommitID { return maps.Clone(s.peerCommits) }
 
 func (s *PebbleStore) SetPeerCommits(commits map[uint64]StoreCommitID) error {
-	if err := s.failStopFS.fatalError(); err != nil {
-		return err
-	}
-	if err := writeCommitFile(s.peerCommitsFile, encodePeerCommits(commits)); err != nil {
-		return s.failPermanently(err)
-	}
-	return nil
+	return writeCommitFile(s.peerCommitsFile, encodePeerCommits(commits))
 }
 
 // Close releases the data directory. After a fatal error, Close returns that error, and

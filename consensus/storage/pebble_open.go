@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
-	"go.etcd.io/etcd/raft/v3/raftpb"
 )
 
 // Pebble's settings suit a raft log: each entry is written once, soon deleted after a
@@ -330,15 +329,6 @@ func (s *PebbleStore) loadRecord(it *pebble.Iterator) error {
 	}
 	s.groups[key.Group] = g
 	return nil
-}
-
-// Reader reads the data of all groups of one node. The methods are those of Store.
-type Reader interface {
-	GroupStates() ([]GroupState, error)
-	Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error)
-	OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error)
-	NodeRecord(key string) ([]byte, error)
-	Close() error
 }
 
 // ReadOnlyStore is the store of a node that does not run. It may lack acknowledged writes at its

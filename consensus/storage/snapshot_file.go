@@ -3,7 +3,6 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"strings"
 	"sync/atomic"
@@ -78,14 +77,12 @@ func syncDirectory(fs vfs.FS, dir string) error {
 	if err != nil {
 		return fmt.Errorf("open directory: %w", err)
 	}
-	if err := f.Sync(); err != nil {
-		return errors.Join(fmt.Errorf("sync directory %s: %w", dir, err), f.Close())
-	}
-	return f.Close()
+	return errors.Join(f.Sync(), f.Close())
 }
 
-// createFile starts a snapshot file under a temporary name.
-func (d *snapshotDir) createFile(group, index uint64) (*snapshotWriter, error) {
+// CreateSnapshot starts a snapshot file under a temporary name.
+func (s *PebbleStore) CreateSnapshot(group, index uint64) (SnapshotWriter, error) {
+	d := s.snapshotDir
 	temp := d.fs.PathJoin(d.dir, fmt.Sprintf("%016x-%016x-%d%s", group, index, d.tempFileCount.Add(1), tempSuffix))
 	f, err := d.fs.Create(temp, "lockd-snapshot")
 	if err != nil {
@@ -134,12 +131,13 @@ func (d *snapshotDir) removeFile(path string) {
 	}
 }
 
+// snapshotWriter writes to a failStopFS, whose errors name the operation and the file.
 type snapshotWriter struct {
 	snapshotDir  *snapshotDir
 	group, index uint64
 	tempPath     string
 	file         vfs.File
-	hash         hash.Hash64
+	hash         *xxhash.Digest
 	bytesWritten uint64
 	writeBuffer  []byte
 }
@@ -149,20 +147,13 @@ func (w *snapshotWriter) Write(p []byte) (int, error) {
 	w.bytesWritten += uint64(len(p))
 	// File.Write may change its argument, and p belongs to the caller.
 	w.writeBuffer = append(w.writeBuffer[:0], p...)
-	n, err := w.file.Write(w.writeBuffer)
-	if err != nil {
-		return n, fmt.Errorf("write snapshot %s: %w", w.tempPath, err)
-	}
-	return n, nil
+	return w.file.Write(w.writeBuffer)
 }
 
 func (w *snapshotWriter) Sum() (size, checksum uint64) { return w.bytesWritten, w.hash.Sum64() }
 
 func (w *snapshotWriter) Close() error {
-	if err := w.file.Sync(); err != nil {
-		return errors.Join(fmt.Errorf("sync snapshot %s: %w", w.tempPath, err), w.file.Close())
-	}
-	if err := w.file.Close(); err != nil {
+	if err := errors.Join(w.file.Sync(), w.file.Close()); err != nil {
 		return fmt.Errorf("close snapshot %s: %w", w.tempPath, err)
 	}
 	// The same file may already exist, because two streams can transfer the same snapshot.
@@ -178,13 +169,19 @@ func (w *snapshotWriter) Abort() {
 	w.snapshotDir.removeFile(w.tempPath)
 }
 
-func (d *snapshotDir) openSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error) {
-	path := d.snapshotPath(group, meta.Index, meta.Checksum)
-	f, err := d.fs.Open(path, vfs.SequentialReadsOption)
+func (s *PebbleStore) OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error) {
+	path := s.snapshotDir.snapshotPath(group, meta.Index, meta.Checksum)
+	f, err := s.failStopFS.Open(path, vfs.SequentialReadsOption)
+	if oserror.IsNotExist(err) {
+		if now := s.groupState(group).Snapshot; now.Index == meta.Index && now.Checksum == meta.Checksum {
+			return nil, asCorruption(s.dataDir, fmt.Errorf("snapshot %s is missing: %w", path, ErrCorrupt))
+		}
+		return nil, fmt.Errorf("snapshot of group %d at %d was replaced: %w", group, meta.Index, ErrUnavailable)
+	}
 	if err != nil {
 		return nil, err
 	}
-	damaged := asCorruption(d.fs.PathDir(d.dir), fmt.Errorf("the content of snapshot %s differs from its metadata: %w", path, ErrCorrupt))
+	damaged := asCorruption(s.dataDir, fmt.Errorf("the content of snapshot %s differs from its metadata: %w", path, ErrCorrupt))
 	return &checkedReader{file: f, meta: meta, damagedError: damaged, hash: xxhash.New()}, nil
 }
 
@@ -193,7 +190,7 @@ type checkedReader struct {
 	file         io.ReadCloser
 	meta         SnapshotMeta
 	damagedError error // returned if the file is damaged
-	hash         hash.Hash64
+	hash         *xxhash.Digest
 	bytesRead    uint64
 }
 

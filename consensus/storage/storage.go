@@ -95,18 +95,33 @@ type GroupWrite struct {
 	CompactToTerm uint64 // the term of the entry at CompactTo
 }
 
-// Store stores the data of all groups of one node.
-type Store interface {
+// Reader reads the data of all groups of one node.
+type Reader interface {
 	// GroupStates returns the state of each stored group, ordered by group id.
 	GroupStates() ([]GroupState, error)
-	// Write applies all writes atomically, with one fsync if sync is set, even if writes
-	// is empty. A group may occur several times. A Write with a snapshot is always
-	// synced, because the file of the previous snapshot is deleted.
-	Write(writes []GroupWrite, sync bool) error
 	// Entries returns the entries of [lo, hi), up to maxBytes but at least one. It
 	// returns ErrCompacted and ErrUnavailable like raft.Storage. The caller must not
 	// modify the entries. Entries does not wait for a Write that hangs in its fsync.
 	Entries(group, lo, hi, maxBytes uint64) ([]raftpb.Entry, error)
+	// OpenSnapshot opens the file of a snapshot. If its size or checksum differ from
+	// meta, the reader returns ErrCorrupt at the end instead of io.EOF. An open file
+	// stays readable after a newer snapshot has replaced it.
+	OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error)
+	// NodeRecord returns a small record about the node itself, such as its name or its
+	// cluster, and nil if the record was never set.
+	NodeRecord(key string) ([]byte, error)
+	// Close syncs all writes. No other call may run at the same time or follow.
+	Close() error
+}
+
+// Store stores the data of all groups of one node.
+type Store interface {
+	Reader
+
+	// Write applies all writes atomically, with one fsync if sync is set, even if writes
+	// is empty. A group may occur several times. A Write with a snapshot is always
+	// synced, because the file of the previous snapshot is deleted.
+	Write(writes []GroupWrite, sync bool) error
 	// DropGroup atomically deletes all data of a group. The change is durable when DropGroup
 	// returns.
 	DropGroup(group uint64) error
@@ -114,15 +129,9 @@ type Store interface {
 	// CreateSnapshot starts a snapshot file. The file belongs to no group state until a
 	// Write names it.
 	CreateSnapshot(group, index uint64) (SnapshotWriter, error)
-	// OpenSnapshot opens the file of a snapshot. If its size or checksum differ from
-	// meta, the reader returns ErrCorrupt at the end instead of io.EOF. An open file
-	// stays readable after a newer snapshot has replaced it.
-	OpenSnapshot(group uint64, meta SnapshotMeta) (io.ReadCloser, error)
 
-	// NodeRecord returns a small record about the node itself, such as its name or its
-	// cluster, and nil if the record was never set. A record is durable when
-	// SetNodeRecord returns.
-	NodeRecord(key string) ([]byte, error)
+	// SetNodeRecord stores a record for NodeRecord. The record is durable when SetNodeRecord
+	// returns.
 	SetNodeRecord(key string, value []byte) error
 
 	// LastSyncedCommit returns the number of the last durable commit. Each Write,
@@ -135,9 +144,6 @@ type Store interface {
 	// but after a power loss they may be outdated or missing.
 	PeerCommits() map[uint64]StoreCommitID
 	SetPeerCommits(map[uint64]StoreCommitID) error
-
-	// Close syncs all writes. No other call may run at the same time or follow.
-	Close() error
 }
 
 // SnapshotWriter writes a snapshot file.
