@@ -49,13 +49,10 @@ func (c *pendingCalls) startCall(payload []byte, done func([]byte, error)) (canc
 // most as many cancel records as calls.
 func (c *pendingCalls) cancelCall(id uint64) {
 	c.mu.Lock()
-	_, ok := c.callsByID[id]
-	if ok {
+	defer c.mu.Unlock()
+	if _, ok := c.callsByID[id]; ok {
 		delete(c.callsByID, id)
 		c.enqueueLocked(streamRecord{kind: kindCancel, id: id})
-	}
-	c.mu.Unlock()
-	if ok {
 		c.wakeSender()
 	}
 }
@@ -71,13 +68,9 @@ func (c *pendingCalls) handleReplies(frame []byte) error {
 		frame = rest
 		switch r.kind {
 		case kindReply:
-			if done := c.removeCall(r.id); done != nil {
-				done(r.payload, nil)
-			}
+			c.endCall(r.id, r.payload, nil)
 		case kindLostReply:
-			if done := c.removeCall(r.id); done != nil {
-				done(nil, ErrLinkLost)
-			}
+			c.endCall(r.id, nil, ErrLinkLost)
 		case kindPong:
 			c.handlePong(r)
 		default:
@@ -87,13 +80,15 @@ func (c *pendingCalls) handleReplies(frame []byte) error {
 	return nil
 }
 
-// removeCall removes a pending call and returns its done function, or nil.
-func (c *pendingCalls) removeCall(id uint64) (done func([]byte, error)) {
+// endCall removes a call and passes the answer to it, unless the call was abandoned.
+func (c *pendingCalls) endCall(id uint64, answer []byte, err error) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	done = c.callsByID[id].done
+	call, ok := c.callsByID[id]
 	delete(c.callsByID, id)
-	return done
+	c.mu.Unlock()
+	if ok {
+		call.done(answer, err)
+	}
 }
 
 // close fails all pending calls. A request in a frame that was taken may have arrived;
