@@ -50,7 +50,13 @@ func newLeaseProofs(keys *access.LeaseKeys) *leaseProofs {
 	return p
 }
 
-func (p *leaseProofs) leaseSecret(id lease.ID) string { return p.provers[0].leaseSecret(id) }
+// leaseSecret returns the secret of a lease, with a proof by the newest key.
+func (p *leaseProofs) leaseSecret(id lease.ID) string {
+	var buf [leaseSecretLength + 20]byte
+	secret := append(buf[:0], id.String()...)
+	secret = append(secret, '.')
+	return string(append(p.provers[0].appendProof(secret, id), p.provers[0].keyNumber...))
+}
 
 // verifySecret returns the id in a secret if the proof is valid.
 func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
@@ -113,13 +119,6 @@ func (p *leaseProver) appendProof(dst []byte, id lease.ID) []byte {
 	dst = base64.RawURLEncoding.AppendEncode(dst, sum[:proofBytes])
 	p.macPool.Put(m)
 	return dst
-}
-
-func (p *leaseProver) leaseSecret(id lease.ID) string {
-	var buf [leaseSecretLength + 20]byte
-	secret := append(buf[:0], id.String()...)
-	secret = append(secret, '.')
-	return string(append(p.appendProof(secret, id), p.keyNumber...))
 }
 
 // verifyProof compares proofs as text: several base64 texts decode to the same bytes, but each

@@ -199,9 +199,6 @@ func (g *Guard) Open(ctx context.Context, c *Caller, isFiltered bool, end contex
 	}
 	o := &g.open
 	o.mu.Lock()
-	if o.requests == nil {
-		o.requests = make(map[*openRequest]bool)
-	}
 	o.requests[q] = true
 	o.mu.Unlock()
 	if p, err := g.policies.AccessPolicy(ctx); err == nil && p != c.policy { // it may have changed since the check

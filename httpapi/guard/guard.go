@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"context"
 	"log"
-	"net"
 	"net/http"
 	"time"
 
@@ -53,6 +52,7 @@ type Guard struct {
 // New returns a Guard that follows the policy until ctx ends.
 func New(ctx context.Context, cfg Config, policies Policies) *Guard {
 	g := &Guard{cfg: cfg, policies: policies, usage: newCallerUsage(cfg.Quotas)}
+	g.open.requests = make(map[*openRequest]bool)
 	go g.followPolicy(ctx)
 	return g
 }
@@ -76,7 +76,7 @@ func (g *Guard) NewServer(handler http.Handler) *http.Server {
 		IdleTimeout:    idleTimeout,
 		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       log.New(serverErrorLog{g.cfg.Logger}, "", 0),
-		BaseContext:    func(l net.Listener) context.Context { return listenerContext(l.Addr()) },
+		BaseContext:    listenerContext,
 		ConnContext:    connectionContext,
 	}
 }

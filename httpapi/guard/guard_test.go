@@ -89,7 +89,7 @@ func (p policy) AccessPolicy(context.Context) (*access.Policy, error) {
 func (p policy) AccessChanged() <-chan struct{} { return nil }
 
 func TestConsulRequestsEndWithoutTheirRules(t *testing.T) {
-	g := &Guard{policies: policy{"lock:consul"}}
+	g := New(t.Context(), Config{}, policy{"lock:consul"})
 	isServed := false
 	consul := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		isServed = true

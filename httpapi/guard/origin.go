@@ -29,8 +29,8 @@ func (e *UnknownHostError) Error() string {
 // loopbackContextKey marks the contexts of connections to a loopback listener.
 type loopbackContextKey struct{}
 
-func listenerContext(addr net.Addr) context.Context {
-	return context.WithValue(context.Background(), loopbackContextKey{}, isLoopback(addr))
+func listenerContext(l net.Listener) context.Context {
+	return context.WithValue(context.Background(), loopbackContextKey{}, isLoopback(l.Addr()))
 }
 
 func isLoopback(addr net.Addr) bool {
