@@ -132,12 +132,7 @@ func (l *limitedListener) trackConnState(conn net.Conn, state http.ConnState) {
 	c := conn.(*limitedConn)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch state {
-	case http.StateActive:
-		l.setConnIdle(c, false)
-	case http.StateIdle:
-		l.setConnIdle(c, true)
-	}
+	l.setConnIdle(c, state == http.StateNew || state == http.StateIdle)
 }
 
 // KeepConnection implements transport.ConnectionKeeper. A connection that is kept does not
