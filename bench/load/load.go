@@ -157,12 +157,7 @@ func (r *benchRun) measure(ctx context.Context, c Config, target string) (*Repor
 	if err != nil {
 		return nil, err
 	}
-	report := newReport(c, target, r.workloadKind, r.clients)
-	report.applyUsage(before, after)
-	for i := range r.exclusions {
-		report.LostExclusions += r.exclusions[i].lostCount()
-	}
-	return report, nil
+	return newReport(c, target, r, before, after), nil
 }
 
 func newRESTClient(credentials client.Credentials, addrs ...string) *client.Client {

@@ -70,11 +70,17 @@ type ServerReport struct {
 	WrittenBytes    uint64  `json:"written_bytes"`
 }
 
-func newReport(c Config, targetNodes string, k workloadKind, clients []*benchClient) *Report {
+// newReport sums up a run that has ended. before and after enclose its measured time.
+func newReport(c Config, targetNodes string, run *benchRun, before, after resourceUsage) *Report {
 	r := &Report{Workload: c.Workload, TargetNodes: targetNodes, ClientCount: c.ClientCount, ErrorCounts: map[string]int{}}
+	r.applyUsage(before, after)
+	for i := range run.exclusions {
+		r.LostExclusions += run.exclusions[i].lostCount()
+	}
+	k := run.workloadKind
 	sums := newHistograms(len(k.operationNames))
 	served, longest := Fairness{LeastGrants: ^uint64(0)}, time.Duration(0)
-	for _, client := range clients {
+	for _, client := range run.clients {
 		for i := range sums {
 			sums[i].Merge(client.latencies[i])
 		}
@@ -87,7 +93,7 @@ func newReport(c Config, targetNodes string, k workloadKind, clients []*benchCli
 		longest = max(longest, client.longestWait)
 	}
 	for i, name := range k.operationNames {
-		r.Operations = append(r.Operations, newOperationStats(name, sums[i]))
+		r.Operations = append(r.Operations, newOperationStats(name, sums[i], r.Seconds))
 	}
 	if k.sharesNamespaces {
 		if served.LeastGrants > 0 {
@@ -96,7 +102,7 @@ func newReport(c Config, targetNodes string, k workloadKind, clients []*benchCli
 		served.MeanWaitMillis, served.LongestWaitMillis = toMillis(sums[0].Mean()), toMillis(float64(longest))
 		r.Fairness = &served
 	}
-	r.LeasesPerSecond = float64(k.leasesPerRequest) // applyUsage multiplies it by the rate of requests
+	r.LeasesPerSecond = float64(k.leasesPerRequest) * r.Operations[0].PerSecond
 	return r
 }
 
@@ -113,17 +119,14 @@ func newHistograms(count int) (all []*hdrhistogram.Histogram) {
 	return all
 }
 
-func newOperationStats(name string, h *hdrhistogram.Histogram) OperationStats {
+func newOperationStats(name string, h *hdrhistogram.Histogram, seconds float64) OperationStats {
 	at := func(percentile float64) float64 { return toMillis(float64(h.ValueAtPercentile(percentile))) }
-	return OperationStats{Name: name, Count: uint64(h.TotalCount()), P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), Max: at(100)}
+	count := uint64(h.TotalCount())
+	return OperationStats{Name: name, Count: count, PerSecond: float64(count) / seconds, P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), Max: at(100)}
 }
 
 func (r *Report) applyUsage(before, after resourceUsage) {
 	r.Seconds = after.measuredAt.Sub(before.measuredAt).Seconds()
-	for i := range r.Operations {
-		r.Operations[i].PerSecond = float64(r.Operations[i].Count) / r.Seconds
-	}
-	r.LeasesPerSecond *= r.Operations[0].PerSecond
 	r.ClientCPUSeconds = (after.ownCPUTime - before.ownCPUTime).Seconds()
 	for i, s := range after.serverUsages {
 		earlier := before.serverUsages[i]
