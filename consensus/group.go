@@ -390,11 +390,16 @@ func (g *Group) stop() {
 	left := g.inbox
 	g.inbox = ReplicaInbox{}
 	g.mu.Unlock()
-	failProposals(left.Proposals, ErrStopped)
-	for _, c := range left.MemberChanges {
+	left.FailRequests()
+}
+
+// FailRequests ends the requests in the inbox of a replica that has stopped with ErrStopped.
+func (in *ReplicaInbox) FailRequests() {
+	failProposals(in.Proposals, ErrStopped)
+	for _, c := range in.MemberChanges {
 		c.Done(ErrStopped)
 	}
-	for _, q := range left.Queries {
+	for _, q := range in.Queries {
 		q.Done(nil, ErrStopped)
 	}
 }

@@ -479,17 +479,12 @@ func (g *replicaShell) takeTurn() {
 	}
 }
 
-// stopReplica stops a replica for good. Its waiting proposals and queries fail.
+// stopReplica stops a replica for good. Its waiting requests fail.
 func (g *replicaShell) stopReplica() {
 	in := g.inbox
 	g.inbox = consensus.ReplicaInbox{}
 	g.replica.Stop(g.node.localClock())
-	for _, p := range in.Proposals {
-		p.Done(nil, consensus.ErrStopped)
-	}
-	for _, q := range in.Queries {
-		q.Done(nil, consensus.ErrStopped)
-	}
+	in.FailRequests()
 }
 
 func (g *replicaShell) publishStatus() {
@@ -586,6 +581,10 @@ func (g *replicaShell) TransferLeader(to consensus.NodeID) error {
 
 // ChangeMember implements routing.GroupClient.
 func (g *replicaShell) ChangeMember(c consensus.MemberChangeRequest) {
+	if g.isRemoved() {
+		c.Done(consensus.ErrStopped)
+		return
+	}
 	g.inbox.MemberChanges = append(g.inbox.MemberChanges, c)
 	g.scheduleTurn()
 }

@@ -6001,8 +6001,8 @@ func (x *NodeCertificate) GetIndex() uint64 {
 }
 
 // MembersQuery requests the members of a group from its leader. ChangeMember requests a
-// consensus.MemberChange. A change of one node has kind and node, which all versions can
-// read. Other changes have the lists instead, and need format 3.
+// consensus.MemberChange. v0.2.0 sends a change of one node as kind and node. This version
+// always sends the lists.
 type MembersQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
