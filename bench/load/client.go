@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
+	"lockd/api"
 	"lockd/client"
 )
 
@@ -32,7 +32,7 @@ type benchClient struct {
 	index           int
 	addrs           []string
 	currentAddr     string
-	restClient      *client.Client
+	connection      connection
 	namespace       string
 	remoteNamespace string // in another group; "" if the workload does not need it
 	leases          []string
@@ -46,9 +46,9 @@ type benchClient struct {
 	lostExclusions int                 // answers without the requested locks
 }
 
-func newBenchClient(r *benchRun, index int, addrs []string, restClient *client.Client) *benchClient {
+func newBenchClient(r *benchRun, index int, addrs []string) *benchClient {
 	c := &benchClient{
-		run: r, index: index, addrs: addrs, currentAddr: addrs[index%len(addrs)], restClient: restClient,
+		run: r, index: index, addrs: addrs, currentAddr: addrs[index%len(addrs)], connection: connection{credentials: r.credentials},
 		namespace: clientNamespace(r.runID, index), latencies: newHistograms(len(r.workloadKind.operationNames)), errorCounts: map[string]int{},
 	}
 	if r.workloadKind.sharesNamespaces {
@@ -79,7 +79,7 @@ func (c *benchClient) prepareWorkload(ctx context.Context) error {
 
 func (c *benchClient) revokeLeases(ctx context.Context) error {
 	for _, lease := range c.leases {
-		if err := c.sendRequest(ctx, client.Request{Method: http.MethodDelete, Path: "/v1/leases/" + lease}, 0, nil); err != nil {
+		if err := c.sendRequest(ctx, http.MethodDelete, "/v1/leases/"+lease, nil, 0, nil); err != nil {
 			return err
 		}
 	}
@@ -141,27 +141,36 @@ func (c *benchClient) recordWait(start time.Time) {
 }
 
 func (c *benchClient) postRequest(ctx context.Context, path string, body any, wait time.Duration, answer any) error {
-	return c.sendRequest(ctx, client.Request{Method: http.MethodPost, Path: path, Body: body}, wait, answer)
+	return c.sendRequest(ctx, http.MethodPost, path, body, wait, answer)
 }
 
 // sendRequest sends a request to the current node, and decodes the answer unless answer is
 // nil. wait is the wait that the request asks for.
-func (c *benchClient) sendRequest(ctx context.Context, r client.Request, wait time.Duration, answer any) error {
-	ctx, cancel := context.WithTimeout(ctx, wait+requestTimeout)
-	defer cancel()
-	resp, err := c.restClient.SendTo(ctx, c.currentAddr, r)
+func (c *benchClient) sendRequest(ctx context.Context, method, path string, body any, wait time.Duration, answer any) (err error) {
+	var raw []byte
+	if body != nil {
+		if raw, err = json.Marshal(body); err != nil {
+			return err
+		}
+	}
+	resp, raw, err := c.connection.roundTrip(ctx, c.currentAddr, method, path, raw, wait+requestTimeout)
 	if err != nil {
 		return err
 	}
-	defer resp.Body.Close()
 	// As package client does, ask the leader next time. A run with one address measures that node.
 	leader := resp.Header.Get("Lockd-Leader")
 	if i := slices.IndexFunc(c.addrs, func(addr string) bool { return strings.TrimPrefix(addr, "https://") == leader }); i >= 0 {
 		c.currentAddr = c.addrs[i]
 	}
-	raw, err := io.ReadAll(resp.Body) // a connection is used again only if its answers are read to the end
-	if err != nil || answer == nil {
-		return err
+	switch {
+	case resp.StatusCode/100 != 2:
+		refusal := &client.Error{}
+		if json.Unmarshal(raw, &refusal.Problem) != nil || refusal.Code == "" { // the answer of a proxy
+			refusal.Problem = api.Problem{Status: resp.StatusCode, Detail: resp.Status}
+		}
+		return refusal
+	case answer == nil:
+		return nil
 	}
 	return json.Unmarshal(raw, answer)
 }

@@ -2,7 +2,7 @@
 // responses.
 //
 // The clients share the machine with the cluster, so they must cost little CPU time. Each
-// has one goroutine and one connection. They use package client, with a leanTransport.
+// has one goroutine and one connection.
 //
 // The state of a client belongs to its goroutine. Clients share the phase of the run and,
 // if they share locks, the exclusionCheckers.
@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -133,15 +132,9 @@ type benchRun struct {
 
 func measureRun(ctx context.Context, c Config, id, target string) (*Report, error) {
 	r := &benchRun{runID: id, credentials: c.Credentials, workloadKind: workloads[c.Workload], leaseTTL: c.Warmup + c.Duration + leaseMargin}
-	tlsConfig, err := c.Credentials.TLSConfig()
-	if err != nil {
-		return nil, err
-	}
 	for i := range c.ClientCount {
-		restClient := newRESTClient(c.Credentials)
-		restClient.HTTPClient = &http.Client{Transport: newLeanTransport(tlsConfig)}
-		defer restClient.Close()
-		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs, restClient))
+		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs))
+		defer r.clients[i].connection.close()
 	}
 	if err := r.forEachClient(ctx, (*benchClient).prepareWorkload); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
@@ -166,12 +159,17 @@ func newRESTClient(credentials client.Credentials, addrs ...string) *client.Clie
 	return c
 }
 
-// forEachClient calls do for all clients and returns the first error, which ends the other calls.
+// forEachClient calls do for all clients and returns the first error, after which no call begins.
 func (r *benchRun) forEachClient(ctx context.Context, do func(*benchClient, context.Context) error) error {
-	calls, ctx := errgroup.WithContext(ctx)
+	calls, failed := errgroup.WithContext(ctx)
 	calls.SetLimit(maxParallelPrepares)
 	for _, client := range r.clients {
-		calls.Go(func() error { return do(client, ctx) })
+		calls.Go(func() error {
+			if failed.Err() != nil {
+				return failed.Err()
+			}
+			return do(client, ctx) // its connection must outlive this group
+		})
 	}
 	return calls.Wait()
 }

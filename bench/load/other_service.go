@@ -11,7 +11,7 @@ func MeasurePairs(ctx context.Context, c Config, clients []func(context.Context)
 	c.Workload, c.ClientCount = "pair", len(clients)
 	r := &benchRun{workloadKind: workloadKind{operationNames: pairOperations[:1]}}
 	for i, usePair := range clients {
-		client := newBenchClient(r, i, c.Addrs, nil)
+		client := newBenchClient(r, i, c.Addrs)
 		client.usePair = usePair
 		r.clients = append(r.clients, client)
 	}

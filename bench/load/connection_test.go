@@ -8,10 +8,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 )
 
-// The lean transport uses one connection as long as the server keeps it.
-func TestLeanTransportKeepsItsConnection(t *testing.T) {
+// A client uses one connection as long as the server keeps it.
+func TestConnectionIsKept(t *testing.T) {
 	long := strings.Repeat("x", 9000)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -24,15 +25,11 @@ func TestLeanTransportKeepsItsConnection(t *testing.T) {
 		io.WriteString(w, r.RemoteAddr+" "+long)
 	}))
 	defer server.Close()
-	c := &http.Client{Transport: newLeanTransport(nil)}
-	defer c.CloseIdleConnections()
+	var c connection
+	defer c.close()
 	var from []string
 	for _, path := range []string{"/", "/last", "/"} {
-		resp, err := c.Post(server.URL+path, "application/json", strings.NewReader("{}"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, err := io.ReadAll(resp.Body)
+		_, body, err := c.roundTrip(t.Context(), server.Listener.Addr().String(), http.MethodPost, path, []byte("{}"), time.Minute)
 		addr, rest, _ := strings.Cut(string(body), " ")
 		if err != nil || rest != long {
 			t.Errorf("%s: %d bytes, %v", path, len(body), err)
@@ -44,7 +41,7 @@ func TestLeanTransportKeepsItsConnection(t *testing.T) {
 	}
 }
 
-func TestLeanTransportEndsWithItsContext(t *testing.T) {
+func TestConnectionEndsWithItsContext(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -60,11 +57,7 @@ func TestLeanTransportEndsWithItsContext(t *testing.T) {
 		}
 		t.Cleanup(func() { tcp.Close() })
 	}()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.Addr().String(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := newLeanTransport(nil).RoundTrip(r); err == nil {
+	if _, _, err := new(connection).roundTrip(ctx, l.Addr().String(), http.MethodGet, "/", nil, time.Hour); err == nil {
 		t.Error("got a response from a silent server")
 	}
 }

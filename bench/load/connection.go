@@ -1,0 +1,101 @@
+package load
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"lockd/client"
+)
+
+// connection sends the requests of one client, one at a time and on the goroutine of that client.
+// It connects again after an error, or for another node. An http.Client would need as much CPU time
+// for a request as a node needs to read and answer it.
+type connection struct {
+	credentials client.Credentials
+
+	conn         net.Conn // nil while not connected
+	addr         string
+	commonHeader string // of all requests on conn
+	stopWatching func() bool
+	reader       *bufio.Reader
+	buffer       bytes.Buffer
+}
+
+// roundTrip sends a request and reads the whole response. The body is valid until the next request.
+// The connection is closed when the context of its first request ends.
+func (c *connection) roundTrip(ctx context.Context, addr, method, path string, body []byte, timeout time.Duration) (*http.Response, []byte, error) {
+	if c.conn == nil || c.addr != addr {
+		if err := c.connect(ctx, addr); err != nil {
+			return nil, nil, err
+		}
+	}
+	c.buffer.Reset()
+	fmt.Fprintf(&c.buffer, "%s %s HTTP/1.1\r\n%sContent-Length: %d\r\n\r\n%s", method, path, c.commonHeader, len(body), body)
+	resp, err := c.exchange(timeout)
+	if err != nil || resp.Close {
+		c.close()
+	}
+	return resp, c.buffer.Bytes(), err
+}
+
+// exchange sends the request in the buffer, and replaces it by the body of the response.
+func (c *connection) exchange(timeout time.Duration) (*http.Response, error) {
+	if err := c.conn.SetDeadline(time.Now().Add(timeout)); err != nil {
+		return nil, err
+	}
+	if _, err := c.buffer.WriteTo(c.conn); err != nil {
+		return nil, err
+	}
+	resp, err := http.ReadResponse(c.reader, nil)
+	if err == nil {
+		_, err = c.buffer.ReadFrom(resp.Body)
+	}
+	return resp, err
+}
+
+func (c *connection) connect(ctx context.Context, addr string) error {
+	c.close()
+	dialer := &net.Dialer{Timeout: requestTimeout}
+	dial, scheme := dialer.DialContext, "http://"
+	host, isEncrypted := strings.CutPrefix(addr, "https://")
+	if isEncrypted {
+		config, err := c.credentials.TLSConfig()
+		if err != nil {
+			return err
+		}
+		dial, scheme = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext, "https://"
+	}
+	example, err := http.NewRequest(http.MethodPost, scheme+host, nil)
+	if err == nil {
+		err = newRESTClient(c.credentials).Authorize(example)
+	}
+	if err != nil {
+		return err
+	}
+	conn, err := dial(ctx, "tcp", host)
+	if err != nil {
+		return err
+	}
+	c.conn, c.addr, c.reader = conn, addr, bufio.NewReader(conn)
+	c.commonHeader = "Host: " + host + "\r\nContent-Type: application/json\r\n"
+	if token := example.Header.Get("Authorization"); token != "" {
+		c.commonHeader += "Authorization: " + token + "\r\n"
+	}
+	c.stopWatching = context.AfterFunc(ctx, func() { conn.Close() }) // ends a blocked read or write
+	return nil
+}
+
+func (c *connection) close() {
+	if c.conn != nil {
+		c.stopWatching()
+		c.conn.Close()
+		c.conn = nil
+	}
+}
