@@ -53,7 +53,7 @@ type Config struct {
 	AuditLog string
 	// MetricsNamespaces are the namespaces whose locks have metrics of their own.
 	MetricsNamespaces []string
-	// TimerSlack lets the kernel wake threads up to 1 ms late, which saves a quarter of
+	// TimerSlack lets the kernel wake threads up to 5 ms late, which saves a quarter of
 	// the process's CPU time. Linux only.
 	TimerSlack bool
 	// LogLevel is the lowest level that is logged.
@@ -167,7 +167,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.TLS.ClientCA, "client-ca", c.TLS.ClientCA, "PEM `file` with the authorities of clients' certificates; clients may show one, and need not")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog, "`file` that tells who took locks away, changed the cluster, made a backup or was refused; without it, the log tells this, except refusals")
 	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces, "`namespaces` whose locks have metrics of their own, with the label namespace; each adds about 40 time series")
-	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack, "let the kernel wake threads up to 1 ms late, which saves CPU; the process executes itself once for it (Linux)")
+	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack, "let the kernel wake threads up to 5 ms late, which saves CPU; the process executes itself once for it (Linux)")
 	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "least `level` logged: debug, info, warn or error")
 	f.StringVar(&c.LogFormat, "log-format", c.LogFormat, "`format` of logs: json, console, or auto (console on a terminal)")
 	f.String(configFlag, "", "YAML `file` with the names above as keys")

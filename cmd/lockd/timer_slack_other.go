@@ -2,5 +2,7 @@
 
 package main
 
+import "time"
+
 // relaxTimers has no effect: only Linux has timer slack.
-func relaxTimers() error { return nil }
+func relaxTimers(time.Duration) error { return nil }

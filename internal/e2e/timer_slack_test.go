@@ -35,15 +35,21 @@ func timerSlacks(t *testing.T, n *proc.Node) map[string]bool {
 }
 
 func TestTimerSlack(t *testing.T) {
-	const slack = "1000000"
 	own, err := os.ReadFile("/proc/self/timerslack_ns")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
-		args []string
-		want string
-	}{{nil, slack}, {[]string{"--timer-slack=false"}, strings.TrimSpace(string(own))}} {
+		cores string
+		args  []string
+		want  string
+	}{
+		{"2", []string{"--heartbeat=100ms", "--election=1s"}, "5000000"},
+		{"2", []string{"--heartbeat=20ms", "--election=1s"}, "2000000"},
+		{"3", nil, "1000000"},
+		{"2", []string{"--timer-slack=false"}, strings.TrimSpace(string(own))},
+	} {
+		t.Setenv("GOMAXPROCS", tt.cores)
 		n := proc.StartCluster(t, proc.Options{NodeCount: 1, NodeArgs: tt.args}).Nodes[0]
 		if seen := timerSlacks(t, n); len(seen) != 1 || !seen[tt.want] {
 			t.Errorf("%v: timer slack %v, want %s", tt.args, seen, tt.want)
