@@ -56,6 +56,12 @@ func (w *storeWriter) submitWrites(g *Group, writes []ReplicaWrite) {
 	wakeLoop(w.wakeSignal)
 }
 
+// yieldsBeforeWrite is how often the writer lets other goroutines run before a write. Other groups
+// may be about to submit writes, so under load writes become fewer and larger. A leader's appends
+// must also reach the socket first: the two goroutines that carry them each yield once, and would
+// wait for another thread while this one is blocked in the fsync.
+const yieldsBeforeWrite = 4
+
 // runLoop writes batches until stop is called. After an error of the store, it only drops them: they
 // are never reported as durable.
 func (w *storeWriter) runLoop() {
@@ -63,9 +69,9 @@ func (w *storeWriter) runLoop() {
 	var b writeBatch
 	hasFailed := false
 	for range w.wakeSignal {
-		// Other groups may be about to submit writes. They do so first, and under load
-		// writes become fewer and larger.
-		runtime.Gosched()
+		for range yieldsBeforeWrite {
+			runtime.Gosched()
+		}
 		var stopped bool
 		b, stopped = w.swapBatch(b)
 		if len(b.groupWrites) > 0 && !hasFailed {
