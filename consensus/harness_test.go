@@ -51,6 +51,9 @@ func (m *listMachine) Apply(_ time.Duration, e Entry) any {
 	if m.onApply != nil {
 		m.onApply()
 	}
+	if e.DropsResult {
+		return nil
+	}
 	return fmt.Sprintf("%s@%d", e.Data, e.Index)
 }
 func (m *listMachine) Query(_, _ time.Duration, q any) any {

@@ -695,7 +695,10 @@ func (r *Replica) applyEntry(now time.Duration, e *raftpb.Entry) {
 		// for a quorum.
 		r.submitWrite(now, storage.GroupWrite{HardState: r.hardState}, true, nil)
 	case len(e.Data) > 0:
-		result = r.stateMachine.Apply(now, Entry{Index: e.Index, Term: e.Term, Data: e.Data, ProposedAt: r.pendingProposals.proposedAt(e.Index)})
+		result = r.stateMachine.Apply(now, Entry{
+			Index: e.Index, Term: e.Term, Data: e.Data, ProposedAt: r.pendingProposals.proposedAt(e.Index),
+			DropsResult: len(r.pendingProposals.currentProposals)+len(r.pendingProposals.abandonedProposals) == 0,
+		})
 	}
 	r.applied.Index, r.applied.Term = e.Index, e.Term
 	r.snapshotSchedule.bytesSinceLast += uint64(e.Size())

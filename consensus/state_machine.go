@@ -22,6 +22,8 @@ type Entry struct {
 	// present leadership. At that time no later leader was elected yet. When Apply runs,
 	// there may be one that this replica does not know.
 	ProposedAt time.Duration
+	// DropsResult is set if no proposal of this replica waits for the result of Apply.
+	DropsResult bool
 }
 
 // Proposal is data to append to a group's log.

@@ -304,6 +304,9 @@ func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
 	}
 	s.startLeaseTTL(l)
+	if s.scratch.dropsResult {
+		return s.newResult()
+	}
 	return resultGranted(l, s.scratch.grantedEntries)
 }
 

@@ -170,7 +170,8 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 		}
 		entries = append(entries, p)
 	}
-	result := &leasepb.Result{Cancelled: withdrawn, More: more}
+	result := s.newResult()
+	result.Cancelled, result.More = withdrawn, more
 	if len(locks) == 0 && !l.isRemote && !result.More {
 		result.RemoteNamespaces = namesOf(l.remoteNamespaces)
 	}
@@ -197,10 +198,12 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 		}
 	}
 	s.removeUnusedOneShot(l)
-	result.Released = grantMessages(s.scratch.releasedEntries)
+	if !s.scratch.dropsResult {
+		result.Released = grantMessages(s.scratch.releasedEntries)
+	}
 	if cmd.Multi {
 		result.NotHeld = lockRefMessages(notHeld)
-	} else if len(result.Released) > 0 {
+	} else if len(s.scratch.releasedEntries) > 0 {
 		result.Cancelled = false // the client is told of the lock alone
 	}
 	return result

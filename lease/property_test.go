@@ -168,8 +168,12 @@ func (h *history) enter(t *rapid.T, cmd *leasepb.Command) Outcome {
 		t.Fatal(err)
 	}
 	o := h.state.Apply(h.index, 1, cmd)
-	twin := h.twin.Apply(h.index+1000, 1, decoded)
-	if !proto.Equal(o.Result, twin.Result) {
+	applyToTwin, hasResult := h.twin.Apply, h.index%3 > 0
+	if !hasResult {
+		applyToTwin = h.twin.ApplyWithoutResult
+	}
+	twin := applyToTwin(h.index+1000, 1, decoded)
+	if hasResult && !proto.Equal(o.Result, twin.Result) {
 		t.Fatalf("%v:\n%v on one state\n%v on the other", cmd, o.Result, twin.Result)
 	}
 	if err := h.state.Check(); err != nil {

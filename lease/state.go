@@ -64,7 +64,10 @@ type applyScratch struct {
 	remoteReleases  []remoteLeaseNamespace // remote leases that may have lost locks
 	touchedRecords  int
 	hasNoBudget     bool // for steps of moves and for restores
-	lookupKeys      lookupKeys
+	// droppedResult is the memory of a result that is dropped, and so need not list grants and released locks.
+	droppedResult leasepb.Result
+	dropsResult   bool
+	lookupKeys    lookupKeys
 }
 
 // lookupKeys contains the search keys of the trees, so that a look-up allocates no
@@ -149,6 +152,24 @@ func (s *State) Apply(index, term uint64, cmd *leasepb.Command) Outcome {
 	s.outcome.Result = s.applyOperation(term, cmd)
 	s.endEntry()
 	return s.outcome
+}
+
+// ApplyWithoutResult is Apply for a replica at which no request waits for the entry. It makes the
+// same changes with fewer allocations, and the outcome has no Result.
+func (s *State) ApplyWithoutResult(index, term uint64, cmd *leasepb.Command) Outcome {
+	s.beginEntry(index, cmd)
+	s.scratch.dropsResult = true
+	s.applyOperation(term, cmd)
+	s.endEntry()
+	return s.outcome
+}
+
+// newResult returns the empty result of the entry. It may be called once.
+func (s *State) newResult() *leasepb.Result {
+	if !s.scratch.dropsResult {
+		return new(leasepb.Result)
+	}
+	return &s.scratch.droppedResult
 }
 
 func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {

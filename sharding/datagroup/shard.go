@@ -102,7 +102,11 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 		panic(routing.UndecodableEntry(e.Index, err))
 	}
 	isFirst, format := !s.State.IsInitialized(), s.State.Format()
-	outcome := s.State.Apply(e.Index, e.Term, cmd)
+	apply := s.State.Apply
+	if s.leader == nil && e.DropsResult {
+		apply = s.State.ApplyWithoutResult
+	}
+	outcome := apply(e.Index, e.Term, cmd)
 	s.hasNewFormat = s.hasNewFormat || !isFirst && s.State.Format() != format
 	for i := range outcome.Events {
 		s.EventFeed.recordEvent(now, &outcome.Events[i])
@@ -112,8 +116,9 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 		s.EventFeed.noteMovedRanges(ranges, s.State.Counter())
 	}
 	if s.leader == nil {
-		// A lost leadership may still answer a request with this result.
-		outcome.Result.ExpiresInMs = unknownExpiry
+		if outcome.Result != nil { // a lost leadership may still answer a request with it
+			outcome.Result.ExpiresInMs = unknownExpiry
+		}
 		return outcome.Result
 	}
 	s.countEvents(outcome.Events)
