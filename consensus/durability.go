@@ -34,13 +34,13 @@ type durabilityTracker struct {
 	lastWriteNumber    uint64
 	durableIndex       uint64 // the log is durable up to this index
 	pendingWrites      []pendingWrite
-	heldMessages       []heldMessages
+	heldMessages       []heldMessage
 	submittedHardState raftpb.HardState // the latest that was submitted to the store
 }
 
-type heldMessages struct {
+type heldMessage struct {
 	awaitedWrite uint64 // number of the write that must return first
-	messages     []raftpb.Message
+	message      raftpb.Message
 }
 
 // submitWrite gives a write its number and tracks it until completeWrites. then may be
@@ -56,9 +56,9 @@ func (d *durabilityTracker) submitWrite(now time.Duration, part storage.GroupWri
 	return ReplicaWrite{WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || o.lastIndex > 0 || part.Snapshot != nil}
 }
 
-// completeWrites records that all writes up to number seq have returned. It returns the
+// completeWrites records that all writes up to number seq have returned. It sends the
 // messages that no longer have to wait.
-func (d *durabilityTracker) completeWrites(seq uint64) []raftpb.Message {
+func (d *durabilityTracker) completeWrites(seq uint64, send func(raftpb.Message)) {
 	n := 0
 	for ; n < len(d.pendingWrites) && d.pendingWrites[n].writeNumber <= seq; n++ {
 		o := d.pendingWrites[n]
@@ -75,12 +75,10 @@ func (d *durabilityTracker) completeWrites(seq uint64) []raftpb.Message {
 			d.durableIndex = min(d.durableIndex, o.firstIndex-1)
 		}
 	}
-	var free []raftpb.Message
-	for len(d.heldMessages) > 0 && d.heldMessages[0].awaitedWrite <= seq {
-		free = append(free, d.heldMessages[0].messages...)
-		d.heldMessages = d.heldMessages[1:]
+	for n = 0; n < len(d.heldMessages) && d.heldMessages[n].awaitedWrite <= seq; n++ {
+		send(d.heldMessages[n].message)
 	}
-	return free
+	d.heldMessages = slices.Delete(d.heldMessages, 0, n)
 }
 
 func (d *durabilityTracker) hasPendingVote() bool {
@@ -93,11 +91,7 @@ func (d *durabilityTracker) holdMessage(m raftpb.Message) bool {
 	if len(d.pendingWrites) == 0 {
 		return false
 	}
-	if n := len(d.heldMessages); n > 0 && d.heldMessages[n-1].awaitedWrite == d.lastWriteNumber {
-		d.heldMessages[n-1].messages = append(d.heldMessages[n-1].messages, m)
-	} else {
-		d.heldMessages = append(d.heldMessages, heldMessages{awaitedWrite: d.lastWriteNumber, messages: []raftpb.Message{m}})
-	}
+	d.heldMessages = append(d.heldMessages, heldMessage{awaitedWrite: d.lastWriteNumber, message: m})
 	return true
 }
 

@@ -30,18 +30,18 @@ func TestDiskFollowsWhatIsDurable(t *testing.T) {
 	d.submitWrite(0, entriesOf(6, 7), false, nil)
 	want(5, "a write that is open")
 	d.submitWrite(0, entriesOf(8, 9), false, nil)
-	d.completeWrites(1)
+	d.completeWrites(1, nil)
 	want(7, "the return of the first")
 	d.submitWrite(0, entriesOf(7, 7), false, nil)
 	want(6, "the submission of one that replaces entry 7")
-	d.completeWrites(2)
+	d.completeWrites(2, nil)
 	want(6, "the return of one whose entries are being replaced")
 	d.submitWrite(0, storage.GroupWrite{}, true, nil)
-	d.completeWrites(4)
+	d.completeWrites(4, nil)
 	want(7, "the return of all")
 	d.submitWrite(0, entriesOf(8, 8), false, nil)
 	d.submitWrite(0, storage.GroupWrite{}, true, nil)
-	d.completeWrites(5)
+	d.completeWrites(5, nil)
 	want(8, "the return of one behind which a vote is open")
 }
 
@@ -84,9 +84,7 @@ func TestR2DiskHoldsMessages(t *testing.T) {
 	free := func(seq uint64, want ...uint64) {
 		t.Helper()
 		var got []uint64
-		for _, m := range d.completeWrites(seq) {
-			got = append(got, m.Index)
-		}
+		d.completeWrites(seq, func(m raftpb.Message) { got = append(got, m.Index) })
 		if !slices.Equal(got, want) {
 			t.Fatalf("the return of write %d frees %d, want %d", seq, got, want)
 		}

@@ -198,9 +198,9 @@ func (g *Group) PostTask(f func(now time.Duration)) {
 	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.PostedTasks = append(in.PostedTasks, f); return true })
 }
 
-func (g *Group) postMessages(m []raftpb.Message) {
+func (g *Group) postMessage(m *raftpb.Message) {
 	_ = g.addToInbox(func(in *ReplicaInbox) bool {
-		return appendWithin(&in.Messages, maxQueuedMessages, m...)
+		return appendWithin(&in.Messages, maxQueuedMessages, *m)
 	})
 }
 
@@ -229,12 +229,12 @@ func (g *Group) addToInbox(add func(*ReplicaInbox) bool) error {
 	return nil
 }
 
-// appendWithin appends items to a queue, or returns false if the queue would exceed its bound.
-func appendWithin[T any](queue *[]T, bound int, items ...T) bool {
-	if len(*queue)+len(items) > bound {
+// appendWithin appends an item to a queue, or returns false if the queue has reached its bound.
+func appendWithin[T any](queue *[]T, bound int, item T) bool {
+	if len(*queue) >= bound {
 		return false
 	}
-	*queue = append(*queue, items...)
+	*queue = append(*queue, item)
 	return true
 }
 
@@ -282,6 +282,7 @@ func (g *Group) runLoop() {
 		if in.Ticks > 0 {
 			g.publishProgress(now)
 		}
+		g.replica.reuseLists(out)
 		if out.HasMoreWork {
 			wakeLoop(g.wakeSignal)
 		}

@@ -478,25 +478,14 @@ func (h *transportHandler) PingAnswered(by transport.Hello, ago time.Duration) {
 // here are dropped: they never create one (R21).
 func (h *transportHandler) ReceiveMessages(from uint64, msgs []transport.GroupMessage) {
 	n := (*Node)(h)
-	// All groups of a node send their heartbeats together, so run is used for one group after
-	// the other. postMessages copies it.
-	run := make([]raftpb.Message, 0, len(msgs))
-	for len(msgs) > 0 {
-		group := msgs[0].Group
-		g := n.Group(GroupID(group))
-		run = run[:0]
-		for ; len(msgs) > 0 && msgs[0].Group == group; msgs = msgs[1:] {
-			m := &msgs[0].Message
-			switch err := checkDelivery(from, m); {
-			case g == nil:
-			case err != nil:
-				g.replica.refusedMessages.recordRefusal(n.Now(), g.id, m, err)
-			default:
-				run = append(run, *m)
-			}
-		}
-		if g != nil {
-			g.postMessages(run)
+	for i := range msgs {
+		g, m := n.Group(GroupID(msgs[i].Group)), &msgs[i].Message
+		switch err := checkDelivery(from, m); {
+		case g == nil:
+		case err != nil:
+			g.replica.refusedMessages.recordRefusal(n.Now(), g.id, m, err)
+		default:
+			g.postMessage(m)
 		}
 	}
 }
@@ -547,7 +536,7 @@ func (h *transportHandler) ReceiveSnapshot(from uint64, head transport.SnapshotH
 	if err := w.Close(); err != nil {
 		return err
 	}
-	g.postMessages([]raftpb.Message{head.Message})
+	g.postMessage(&head.Message)
 	return nil
 }
 

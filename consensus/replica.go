@@ -369,11 +369,7 @@ func (r *Replica) handleQueries(now time.Duration, queries []Query) {
 }
 
 // handleDurableWrites sends the messages that waited for the writes up to number seq.
-func (r *Replica) handleDurableWrites(seq uint64) {
-	for _, m := range r.durability.completeWrites(seq) {
-		r.sendMessage(m)
-	}
-}
+func (r *Replica) handleDurableWrites(seq uint64) { r.durability.completeWrites(seq, r.sendMessage) }
 
 // ReportUnreachable records that messages to a node are being lost. Like the other
 // methods for ReplicaInbox.PostedTasks, it is called during a turn.
@@ -428,6 +424,13 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
 	return &out
+}
+
+// reuseLists lets the next turn use the lists of the last one, whose actions are carried out.
+func (r *Replica) reuseLists(done *ReplicaActions) {
+	clear(done.Messages)
+	clear(done.Writes)
+	r.turn.actions.Messages, r.turn.actions.Writes = done.Messages[:0], done.Writes[:0]
 }
 
 // updateLeadership compares the leadership with raft's state, and begins or ends it.

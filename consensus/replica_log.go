@@ -169,7 +169,7 @@ func (l *replicaLog) trimCache(durable uint64) {
 		l.cachedBytes -= uint64(l.cachedEntries[n].Size())
 		n++
 	}
-	l.cachedEntries = append([]raftpb.Entry(nil), l.cachedEntries[n:]...)
+	l.cachedEntries = append(make([]raftpb.Entry, 0, len(l.cachedEntries)*9/8), l.cachedEntries[n:]...) // with room until the next time
 }
 
 // compactTo removes the entries up to and including index.

@@ -46,7 +46,7 @@ type Handler interface {
 	// time ago.
 	PingAnswered(by Hello, ago time.Duration)
 	// ReceiveMessages processes a batch in the order in which it was sent. It may keep
-	// msgs.
+	// the messages, but not the slice.
 	ReceiveMessages(from uint64, msgs []GroupMessage)
 	// ReceiveRequest processes a forwarded request. Requests of one link arrive one after
 	// another, in the order in which they were sent. The handler may keep payload, but

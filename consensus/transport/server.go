@@ -129,14 +129,18 @@ func (t *Transport) answerHello(stream grpc.ServerStream, h Hello) error {
 	return sendFrame(stream, appendHello(nil, t.helloForNode(h.Node)))
 }
 
+// maxReusedMessages is the number of messages in a frame for which a stream keeps memory.
+const maxReusedMessages = 256
+
 // serveMessages passes received raft messages to the handler until the stream ends.
 func (t *Transport) serveMessages(stream grpc.ServerStream, from Hello) error {
 	var in incomingFrame
+	buffer := make([]GroupMessage, maxReusedMessages)
 	for {
 		if err := stream.RecvMsg(&in); err != nil {
 			return nil
 		}
-		msgs, commit, err := decodeMessages(in.data)
+		msgs, commit, err := decodeMessages(buffer[:0], in.data)
 		if err != nil {
 			return t.refuse(stream, codes.InvalidArgument, err)
 		}
@@ -144,6 +148,7 @@ func (t *Transport) serveMessages(stream grpc.ServerStream, from Hello) error {
 			t.handler.PeerSynced(from, commit)
 		}
 		t.handler.ReceiveMessages(from.Node, msgs)
+		clear(buffer[:min(len(msgs), len(buffer))])
 	}
 }
 

@@ -112,61 +112,44 @@ const (
 	entriesField    = 7 // number of raftpb.Message.Entries
 )
 
-// checkMessageSize refuses an encoded raft message that has parts smaller than raft encodes
-// them.
-func checkMessageSize(body []byte) error {
+// decodeMessage decodes a raft message into m, which must be empty. It refuses one that has parts
+// smaller than raft encodes them.
+func decodeMessage(body []byte, m *raftpb.Message) error {
 	if len(body) < minMessageBytes {
 		return errBadFrame
 	}
-	for len(body) > 0 {
-		number, _, size := protowire.ConsumeField(body)
+	entries := 0
+	for rest := body; len(rest) > 0; {
+		number, _, size := protowire.ConsumeField(rest)
 		if size < 0 || number == entriesField && size < minEntryBytes {
 			return errBadFrame
 		}
-		body = body[size:]
+		if rest = rest[size:]; number == entriesField {
+			entries++
+		}
 	}
-	return nil
+	m.Entries = slices.Grow(m.Entries, entries) // Unmarshal would grow the list in many steps
+	return m.Unmarshal(body)
 }
 
-// decodeMessages decodes a frame of the message stream. The messages share no memory with
-// b. commit is the last commit number in the frame, or 0.
-func decodeMessages(b []byte) (msgs []GroupMessage, commit uint64, err error) {
-	count := 0
-	for rest, ok := b, true; len(rest) > 0; {
-		var group uint64
-		if group, rest, ok = cutUvarint(rest); !ok {
-			return nil, 0, errBadFrame
-		}
-		var body []byte
-		if body, rest, ok = cutBytes(rest); !ok {
-			return nil, 0, errBadFrame
-		}
-		if group == commitGroup {
-			continue
-		}
-		if err := checkMessageSize(body); err != nil {
-			return nil, 0, err
-		}
-		count++
-	}
-	msgs = make([]GroupMessage, 0, count)
+// decodeMessages appends the messages in a frame of the message stream to msgs. They share no
+// memory with b. commit is the last commit number in the frame, or 0.
+func decodeMessages(msgs []GroupMessage, b []byte) (_ []GroupMessage, commit uint64, err error) {
 	for len(b) > 0 {
-		var group uint64
-		var body []byte
-		group, b, _ = cutUvarint(b)
-		body, b, _ = cutBytes(b)
+		group, rest, hasGroup := cutUvarint(b)
+		body, rest, hasBody := cutBytes(rest)
+		if b = rest; !hasGroup || !hasBody {
+			return nil, 0, errBadFrame
+		}
 		if group == commitGroup {
-			if len(body) == 0 || body[0] != commitField {
-				return nil, 0, errBadFrame
-			}
-			var ok bool
-			if commit, _, ok = cutUvarint(body[1:]); !ok {
+			var field uint64
+			if _, ok := cutNumbers(body, &field, &commit); !ok || field != commitField {
 				return nil, 0, errBadFrame
 			}
 			continue
 		}
 		msgs = append(msgs, GroupMessage{Group: group})
-		if err := msgs[len(msgs)-1].Message.Unmarshal(body); err != nil {
+		if err := decodeMessage(body, &msgs[len(msgs)-1].Message); err != nil {
 			return nil, 0, fmt.Errorf("decode message of group %d: %w", group, err)
 		}
 	}
@@ -186,10 +169,7 @@ func decodeSnapshotHeader(b []byte) (SnapshotHeader, error) {
 	if !hasNumbers || !hasBody {
 		return SnapshotHeader{}, errBadFrame
 	}
-	if err := checkMessageSize(body); err != nil {
-		return SnapshotHeader{}, err
-	}
-	if err := h.Message.Unmarshal(body); err != nil {
+	if err := decodeMessage(body, &h.Message); err != nil {
 		return SnapshotHeader{}, fmt.Errorf("decode snapshot of group %d: %w", h.Group, err)
 	}
 	return h, nil

@@ -74,7 +74,7 @@ func TestHelloOfLaterVersion(t *testing.T) {
 // Lockd v0.1.0 must be able to decode and ignore the record with a commit number: a raft
 // message of a group that does not exist, without a sender.
 func TestCommitBesideMessages(t *testing.T) {
-	msgs, commit, err := decodeMessages(messagesFrame(t, someMessages(), 1<<40))
+	msgs, commit, err := decodeMessages(nil, messagesFrame(t, someMessages(), 1<<40))
 	if len(msgs) != len(someMessages()) || commit != 1<<40 || err != nil {
 		t.Errorf("%d messages, commit %d, %v", len(msgs), commit, err)
 	}
@@ -98,7 +98,7 @@ func TestMalformedFrames(t *testing.T) {
 	}
 	whole := map[int]bool{0: true, 2 + int(messages[1]): true}
 	for n := range messages {
-		if _, _, err := decodeMessages(messages[:n]); (err == nil) != whole[n] {
+		if _, _, err := decodeMessages(nil, messages[:n]); (err == nil) != whole[n] {
 			t.Errorf("messages cut at %d: %v", n, err)
 		}
 	}
@@ -126,7 +126,7 @@ func TestFramesThatWouldExhaustTheMemory(t *testing.T) {
 		"empty messages":       {bytes.Repeat([]byte{1, 0}, 1000), false},
 		"empty entries":        {record(emptyEntries), false},
 	} {
-		if _, _, err := decodeMessages(tt.frame); (err == nil) != tt.ok {
+		if _, _, err := decodeMessages(nil, tt.frame); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -226,11 +226,11 @@ func FuzzRecords(f *testing.F) {
 func FuzzMessages(f *testing.F) {
 	f.Add(messagesFrame(f, someMessages(), 300))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		msgs, commit, err := decodeMessages(b)
+		msgs, commit, err := decodeMessages(nil, b)
 		if err != nil {
 			return
 		}
-		again, same, err := decodeMessages(messagesFrame(t, msgs, commit))
+		again, same, err := decodeMessages(nil, messagesFrame(t, msgs, commit))
 		if err != nil {
 			t.Fatal(err)
 		}
