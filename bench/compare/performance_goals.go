@@ -34,6 +34,7 @@ var performanceGoals = []performanceGoal{
 	{"multi-locks over two groups a second, relative to single locks", operationRate("multilock/64", lockdName), operationRate("pair/64", lockdName), medianOf, true, .35},
 	{"longest wait for a contended pair, relative to the mean", longestWait("multilock-contend/64"), meanWait("multilock-contend/64"), slices.Max[[]float64], false, 20},
 	{"pairs a second with 1 client, relative to etcd", operationRate("pair/1", lockdName), operationRate("pair/1", etcdName), medianOf, true, 1.6},
+	{"p50 of a pair with 1 client, relative to no-op", pairLatency(lockdName), pairLatency(noopName), medianOf, false, 4},
 	{"pairs a second with 64 clients, relative to etcd", operationRate("pair/64", lockdName), operationRate("pair/64", etcdName), medianOf, true, 1.6},
 	{"pairs a second with 256 clients, relative to etcd", operationRate("pair/256", lockdName), operationRate("pair/256", etcdName), medianOf, true, 2},
 	{"pairs a second with 256 clients, relative to no-op", operationRate("pair/256", lockdName), operationRate("pair/256", noopName), medianOf, true, .55},
@@ -54,6 +55,10 @@ func medianLatency(measurement string) measuredValue {
 		}
 		return 0
 	}}
+}
+
+func pairLatency(server string) measuredValue {
+	return measuredValue{"pair/1", server, func(r *load.Report) float64 { return r.Operations[0].P50 }}
 }
 
 func operationRate(measurement, server string) measuredValue {
