@@ -131,11 +131,11 @@ func (r *Replica) PeerDisconnected(now time.Duration, node NodeID) {
 	r.campaign.lostLeader = lostLeader{term: st.Term, disconnectedAt: now, campaignAt: now + delay}
 }
 
-// isLeaderStillLost reports once that the planned campaign is due, unless a leader or a candidate
-// was heard from since the disconnection.
+// isLeaderStillLost reports once that the planned campaign is due and possible, unless a leader was
+// heard from or a new term has begun since the disconnection.
 func (r *Replica) isLeaderStillLost(now time.Duration) bool {
 	lost := r.campaign.lostLeader
-	if lost.campaignAt == 0 || now < lost.campaignAt {
+	if lost.campaignAt == 0 || now < lost.campaignAt || !r.mayCampaign() {
 		return false
 	}
 	r.campaign.lostLeader = lostLeader{}
@@ -151,7 +151,7 @@ func (r *Replica) startEarlyElection(now time.Duration) {
 	lone := len(r.members.voters) == 1 && r.isVoter() && r.rawNode.BasicStatus().Lead == raft.None
 	var err error
 	switch {
-	case (r.isLeaderStillLost(now) || lone) && r.mayCampaign():
+	case r.isLeaderStillLost(now), lone && r.mayCampaign():
 		err = r.rawNode.Campaign()
 	case r.campaign.postponedTransfer.expiresAt != 0 && r.mayTakeOver(&r.campaign.postponedTransfer.timeoutNow):
 		err = r.stepMessage(&r.campaign.postponedTransfer.timeoutNow)

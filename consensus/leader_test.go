@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"go.etcd.io/etcd/raft/v3"
 	"go.etcd.io/etcd/raft/v3/raftpb"
 
 	"lockd/consensus/storage"
@@ -107,6 +108,28 @@ func TestFollowersNoticeAStoppedLeader(t *testing.T) {
 	}
 	if fastest > testTick/5 {
 		t.Errorf("the first candidate leads after %v", fastest)
+	}
+}
+
+// A follower whose turn comes while it writes committed entries campaigns when it has applied them.
+func TestFollowerCampaignsAfterItsWrite(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	n.nodes[3].slow = true
+	n.mustPropose(1, "a")
+	n.mustPropose(1, "b") // its append tells node 3 that "a" is committed
+	n.drop = isolate(1)
+	for _, id := range []NodeID{2, 3} {
+		n.turn(id, func(r *Replica) { r.PeerDisconnected(n.now, 1) })
+	}
+	n.now += 2 * testTick
+	if n.turn(3, nil); n.nodes[3].r.mayCampaign() {
+		t.Fatal("node 3 has applied all committed entries: the test did not reach its intended case")
+	}
+	n.nodes[3].slow = false
+	n.flush(3)
+	if st := n.nodes[3].r.rawNode.BasicStatus(); st.RaftState != raft.StatePreCandidate {
+		t.Errorf("node 3 is %s", st.RaftState)
 	}
 }
 

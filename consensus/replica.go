@@ -419,7 +419,9 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)
 	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.delayedCommits.sendDueAt)
-	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.campaign.lostLeader.campaignAt)
+	if at := r.campaign.lostLeader.campaignAt; at > now { // an overdue campaign waits for a write, which begins a turn
+		r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, at)
+	}
 	r.turn.actions.HasMoreWork = r.ready.held == nil && r.rawNode.HasReady() || r.applicableCount() > 0
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
