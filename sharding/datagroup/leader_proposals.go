@@ -232,9 +232,12 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 	again.Term = l.term
 	if len(part.UnnotedLosses) > 0 && part.LastToken == 0 {
 		// A forced release begins again for each new holder with a remote lease. The time limit of
-		// the request bounds the rounds.
+		// the request bounds the rounds. The first round always ends with its entry, because its
+		// holders are told already.
 		d.OnAbandon = func() {
-			d.Settle(nil, routing.ErrLeaderChanged)
+			if cmd.GetForceRelease().GetNotedToken() != 0 {
+				d.Settle(nil, routing.ErrLeaderChanged)
+			}
 			rest.Abandon()
 		}
 	}

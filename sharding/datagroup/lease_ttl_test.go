@@ -224,6 +224,19 @@ func TestForcedReleaseTakesHoldersThatComeMeanwhile(t *testing.T) {
 	}
 }
 
+// A holder that is told of a forced release loses the lock, even if the sender has given up.
+func TestAbandonedForcedReleaseEndsItsFirstRound(t *testing.T) {
+	h := newHomeRig(t)
+	h.finish(1, 5, "x", h.reserves(1, 5, "x"))
+	_, giveUp := h.serve(&leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}}}})
+	h.pass(0)
+	giveUp()
+	h.answer(h.expect("lost locks")[0], &leasepb.Result{})
+	if v := h.view("x"); v.HoldersCount != 0 {
+		t.Errorf("the lock is %v", v)
+	}
+}
+
 // A request whose leader stops leading is answered, whatever it waits for: its sender asks the
 // next leader.
 func TestEndOfLeadershipAnswersEveryRequest(t *testing.T) {
