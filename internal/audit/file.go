@@ -42,10 +42,9 @@ func prepareFile(file *os.File) error {
 			return err
 		}
 		if last[0] != '\n' {
-			if _, err := file.WriteString("\n"); err != nil {
-				return err
-			}
+			_, err = file.WriteString("\n")
 		}
+		return err // the name was made durable before the first line
 	}
 	dir, err := os.Open(filepath.Dir(file.Name()))
 	if err != nil {
