@@ -138,15 +138,19 @@ func (s *Sim) proposeDuplicate(group consensus.GroupID, data []byte, probability
 		return
 	}
 	s.scheduleAfter(s.randomDuration(0, 30*time.Second), func() {
-		n := s.leaderOf(group)
-		if s.clientsEnding || n == nil || n.load.isPaused {
+		if s.clientsEnding {
 			return
 		}
-		s.eventCounts["late duplicates"]++
-		if cmd, err := lease.DecodeCommand(data); err == nil && moveOfCommand(cmd) != nil {
-			s.eventCounts["late duplicates of steps of moves"]++
+		for _, n := range s.nodes {
+			if g := n.hostedGroups[group]; n.bootID != 0 && !n.load.isPaused && g != nil && g.status.IsLeading {
+				s.eventCounts["late duplicates"]++
+				if cmd, err := lease.DecodeCommand(data); err == nil && moveOfCommand(cmd) != nil {
+					s.eventCounts["late duplicates of steps of moves"]++
+				}
+				g.Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
+				return
+			}
 		}
-		n.hostedGroups[group].Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
 	})
 }
 
