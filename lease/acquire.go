@@ -92,7 +92,7 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 			return s.joinTransaction(&a, t)
 		}
 	}
-	elsewhere := slices.ContainsFunc(s.scratch.requestedLocks, func(w requestedLock) bool { return !s.ownsNamespace(w.lock.namespace) })
+	elsewhere := s.hasLockElsewhere(s.scratch.requestedLocks)
 	switch {
 	case a.missingCount == 0:
 		return s.repeatGrant(&a)
@@ -120,6 +120,11 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 		return refuseWithoutTransaction()
 	}
 	return s.queueAcquire(&a)
+}
+
+// hasLockElsewhere reports whether one of the requested locks belongs to another group.
+func (s *State) hasLockElsewhere(wants []requestedLock) bool {
+	return slices.ContainsFunc(wants, func(w requestedLock) bool { return !s.ownsNamespace(w.lock.namespace) })
 }
 
 // repeatGrant answers an acquire for locks that the lease holds with the tokens of the existing

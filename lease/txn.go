@@ -211,7 +211,11 @@ func (s *State) isLocallyBlocked(w requestedLock) bool {
 // is refused if others have a lock and the transaction waits for it.
 func (s *State) joinTransaction(a *acquireContext, t *transaction) *leasepb.Result {
 	both := *t
-	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, t.anchorLock(), t.mayWaitForLocks() && a.missingCount > 0); refusal != nil {
+	// Between two rounds, the locks of a transaction can be free. Another request of the lease for some
+	// of them is then a conflict: no other lease is in its way.
+	wants := s.scratch.requestedLocks
+	isInTheWay := sameLocks(t.requestedLocks, wants) || s.hasLockElsewhere(wants) || len(s.unavailableLocks(wants)) > 0
+	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, t.anchorLock(), t.mayWaitForLocks() && a.missingCount > 0 && isInTheWay); refusal != nil {
 		return refusal
 	}
 	s.transactions.Set(&both)
