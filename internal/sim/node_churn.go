@@ -85,7 +85,7 @@ func (s *Sim) addNewNode() {
 func (s *Sim) replaceDeadNode(n *simulatedNode) {
 	s.eventCounts["nodes killed for good"]++
 	s.switchOffForGood(n)
-	s.scheduleFault(s.randomDuration(0, 3*time.Second), s.addNewNode)
+	s.scheduleAfter(s.randomDuration(0, 3*time.Second), s.addNewNode) // also after the faults: a removal may need it
 	s.scheduleAfter(s.randomDuration(0, 3*time.Second), func() { s.removeNode(n.name) })
 	if s.randomChance(0.5) {
 		s.scheduleFault(s.randomDuration(3*time.Second, 12*time.Second), func() { s.restartRemovedNode(n) })
