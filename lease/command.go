@@ -206,7 +206,7 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 // between nodes, the commands in the logs, the snapshots and the data directories. A
 // release that adds data which the previous release cannot read increases Format by one,
 // and uses the addition only when the whole cluster has the new format.
-const Format = 5
+const Format = 6
 
 // OldestFormat is the format of the oldest cluster that this version can join, that of lockd
 // v0.2.0.
