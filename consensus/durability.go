@@ -36,6 +36,14 @@ type durabilityTracker struct {
 	pendingWrites      []pendingWrite
 	heldMessages       []heldMessage
 	submittedHardState raftpb.HardState // the latest that was submitted to the store
+	submittedEntryTerm uint64           // the greatest term of a submitted entry
+	pendingTermStarts  []termStart      // oldest first
+}
+
+// termStart is a pending write that contains the first entry of a term.
+type termStart struct {
+	writeNumber  uint64
+	commitBefore uint64 // the commit index before raft had that entry
 }
 
 type heldMessage struct {
@@ -54,6 +62,30 @@ func (d *durabilityTracker) submitWrite(now time.Duration, part storage.GroupWri
 	}
 	d.pendingWrites = append(d.pendingWrites, o)
 	return ReplicaWrite{WriteNumber: d.lastWriteNumber, GroupWrite: part, Sync: vote || o.lastIndex > 0 || part.Snapshot != nil}
+}
+
+// noteEntryTerm records the term of the last entry in the latest write. commitBefore is the commit
+// index before raft had the entries of that write.
+func (d *durabilityTracker) noteEntryTerm(term, commitBefore uint64) {
+	if term > d.submittedEntryTerm {
+		d.submittedEntryTerm = term
+		d.pendingTermStarts = append(d.pendingTermStarts, termStart{d.lastWriteNumber, commitBefore})
+	}
+}
+
+// commitLimit returns the index up to which raft's commit index may be applied or sent (R2).
+//
+// raft counts a leader's own entries as soon as they are appended, so its commit index can rest on
+// a copy that is not written yet. Lowering it to durableIndex is enough if the entry there is of
+// the leader's term: a quorum then has that entry on disk. It is not enough for an entry of an
+// earlier term, which a later leader can replace even though a quorum has it (Figure 8 of the Raft
+// paper). So until the first entry of a term is durable, the commit index stays where it was
+// before that entry. Followers need not wait, but they lose nothing by following the same rule.
+func (d *durabilityTracker) commitLimit() uint64 {
+	if len(d.pendingTermStarts) > 0 {
+		return min(d.durableIndex, d.pendingTermStarts[0].commitBefore)
+	}
+	return d.durableIndex
 }
 
 // completeWrites records that all writes up to number seq have returned. It sends the
@@ -75,6 +107,7 @@ func (d *durabilityTracker) completeWrites(seq uint64, send func(raftpb.Message)
 			d.durableIndex = min(d.durableIndex, o.firstIndex-1)
 		}
 	}
+	d.pendingTermStarts = slices.DeleteFunc(d.pendingTermStarts, func(s termStart) bool { return s.writeNumber <= seq })
 	for n = 0; n < len(d.heldMessages) && d.heldMessages[n].awaitedWrite <= seq; n++ {
 		send(d.heldMessages[n].message)
 	}

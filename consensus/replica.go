@@ -562,6 +562,7 @@ func (r *Replica) proposalRefusal() error {
 func (r *Replica) handleReady(now time.Duration) {
 	for r.ready.held == nil && r.applicableCount() < r.config.ReplayBounds.AppliedPerTurn && r.rawNode.HasReady() {
 		rd := r.rawNode.Ready()
+		commitBefore := r.hardState.Commit
 		if !raft.IsEmptyHardState(rd.HardState) {
 			r.hardState = rd.HardState
 		}
@@ -569,7 +570,7 @@ func (r *Replica) handleReady(now time.Duration) {
 			r.beginInstall(now, rd)
 			return
 		}
-		r.persistReady(now, rd)
+		r.persistReady(now, rd, commitBefore)
 		for _, m := range rd.Messages {
 			r.sendOrHold(m)
 		}
@@ -589,7 +590,7 @@ func (r *Replica) handleReady(now time.Duration) {
 // applicableCount returns the number of committed entries if the first of them can be
 // applied now, otherwise 0.
 func (r *Replica) applicableCount() int {
-	if len(r.ready.unappliedEntries) == 0 || r.ready.unappliedEntries[0].Index > r.durability.durableIndex {
+	if len(r.ready.unappliedEntries) == 0 || r.ready.unappliedEntries[0].Index > r.durability.commitLimit() {
 		return 0
 	}
 	return len(r.ready.unappliedEntries)
@@ -597,14 +598,18 @@ func (r *Replica) applicableCount() int {
 
 // persistReady submits the changes of a Ready to the store. A commit index alone is not
 // worth a write: it is stored with the next write, and after a crash the replica learns
-// it again. For a membership change, applyEntry stores it.
-func (r *Replica) persistReady(now time.Duration, rd raft.Ready) {
+// it again. For a membership change, applyEntry stores it. commitBefore is the commit
+// index of the previous Ready.
+func (r *Replica) persistReady(now time.Duration, rd raft.Ready, commitBefore uint64) {
 	r.log.appendEntries(rd.Entries)
 	if !rd.MustSync {
 		return
 	}
 	vote := !raft.IsEmptyHardState(rd.HardState) && r.changesVote(rd)
 	r.submitWrite(now, storage.GroupWrite{HardState: r.hardState, Entries: rd.Entries}, vote, nil)
+	if n := len(rd.Entries); n > 0 {
+		r.durability.noteEntryTerm(rd.Entries[n-1].Term, commitBefore)
+	}
 }
 
 func (r *Replica) changesVote(rd raft.Ready) bool {
@@ -641,8 +646,8 @@ func (r *Replica) sendOrHold(m raftpb.Message) {
 	}
 }
 
-// sendMessage lowers Commit to the last entry that is durable here, because raft counts a
-// leader's own entries before they are (R2).
+// sendMessage lowers Commit to commitLimit, because raft counts a leader's own entries before
+// they are durable (R2).
 func (r *Replica) sendMessage(m raftpb.Message) {
 	if r.hasGivenUpTerm() && m.To != r.rawNode.BasicStatus().LeadTransferee {
 		return // raft steps down after an election timeout without answers
@@ -655,7 +660,7 @@ func (r *Replica) sendMessage(m raftpb.Message) {
 	case raftpb.MsgHeartbeatResp:
 		m.Reject = r.isLagging() // raft ignores Reject in this message; handleMessages reads it
 	}
-	m.Commit = min(m.Commit, r.durability.durableIndex)
+	m.Commit = min(m.Commit, r.durability.commitLimit())
 	if !r.leadership.delayedCommits.delayIfEmpty(r.turn.startedAt, r.config.Heartbeat/10, m) {
 		r.turn.actions.Messages = append(r.turn.actions.Messages, m)
 	}
@@ -665,7 +670,7 @@ func hasConfChange(ents []raftpb.Entry) bool {
 	return slices.ContainsFunc(ents, func(e raftpb.Entry) bool { return e.Type != raftpb.EntryNormal })
 }
 
-// applyCommitted applies entries that are committed and durable here. Committed entries
+// applyCommitted applies committed entries up to commitLimit. Committed entries
 // may not be durable yet: the other voters can commit an entry before the leader has
 // written it, and in a group of one voter raft commits entries before the write.
 //
@@ -673,8 +678,8 @@ func hasConfChange(ents []raftpb.Entry) bool {
 // turn, so that heartbeats are sent and answered in time.
 func (r *Replica) applyCommitted(now time.Duration) {
 	n, limit := 0, r.config.Now()+r.config.Heartbeat/2
-	for n < len(r.ready.unappliedEntries) && n < r.config.ReplayBounds.AppliedPerTurn && r.ready.unappliedEntries[n].Index <= r.durability.durableIndex &&
-		(n == 0 || r.config.Now() < limit) {
+	for n < len(r.ready.unappliedEntries) && n < r.config.ReplayBounds.AppliedPerTurn &&
+		r.ready.unappliedEntries[n].Index <= r.durability.commitLimit() && (n == 0 || r.config.Now() < limit) {
 		r.applyEntry(now, &r.ready.unappliedEntries[n])
 		n++
 	}
