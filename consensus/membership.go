@@ -391,7 +391,9 @@ const removedMemberBytes = 1 << 20
 // member asks for votes, which shows that it does not know of its removal: it would look for a
 // leader forever, and so would the requests of its node.
 func (r *Replica) tellRemovedMember(to, index uint64) {
-	if r.leadership.leadingTerm == 0 {
+	// An earlier message of this turn may have deposed this leader. raft's commit index then
+	// belongs to the new leader's log, while r.log still has the entries that were replaced.
+	if r.leadership.leadingTerm == 0 || r.leadership.leadingTerm != r.rawNode.BasicStatus().Term {
 		return
 	}
 	term, err := r.log.Term(index)

@@ -113,3 +113,30 @@ func TestR21NewLeaderWithAHungDiskStepsAside(t *testing.T) {
 	n.settle(func() bool { return n.nodes[2].sm.leads != 0 }, "a leader with a working disk")
 	n.wantApplied(2, "old")
 }
+
+// R21: a leader is deposed in the turn in which a removed member requests its vote.
+func TestR21DeposedLeaderSendsRemovedMemberNothing(t *testing.T) {
+	n := newTestNet(t, 4)
+	n.elect(1)
+	n.drop = isolate(4)
+	n.mustChange(1, remove(4))
+	n.drop = isolate(1)
+	n.propose(1, "replaced")
+	n.deliver()
+
+	last := n.nodes[1].r.log.lastIndex
+	messages := []raftpb.Message{
+		{
+			Type: raftpb.MsgApp, From: 2, To: 1, Term: 3, Index: last - 1, LogTerm: 2, Commit: last,
+			Entries: []raftpb.Entry{{Index: last, Term: 3}},
+		},
+		{Type: raftpb.MsgPreVote, From: 4, To: 1, Term: 3, Index: 2, LogTerm: 2},
+	}
+	n.turn(1, func(r *Replica) { r.handleMessages(n.now, messages) })
+	n.drop = isolate(2, 3)
+	n.deliver()
+	if got := n.nodes[1].r.AppliedIndex(); got != last {
+		t.Fatalf("the deposed leader has applied up to %d, want %d", got, last)
+	}
+	n.wantApplied(4)
+}
