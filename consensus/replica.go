@@ -601,6 +601,12 @@ func (r *Replica) applicableCount() int {
 // it again. For a membership change, applyEntry stores it. commitBefore is the commit
 // index of the previous Ready.
 func (r *Replica) persistReady(now time.Duration, rd raft.Ready, commitBefore uint64) {
+	// If a new leader replaced the last entry of a held Ready, Advance had no effect on its entries,
+	// and raft returns all of them again. The committed ones are unchanged and already submitted,
+	// and the store refuses to overwrite them.
+	for len(rd.Entries) > 0 && rd.Entries[0].Index <= commitBefore {
+		rd.Entries = rd.Entries[1:]
+	}
 	r.log.appendEntries(rd.Entries)
 	if !rd.MustSync {
 		return

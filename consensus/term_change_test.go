@@ -140,3 +140,31 @@ func TestR21DeposedLeaderSendsRemovedMemberNothing(t *testing.T) {
 	}
 	n.wantApplied(4)
 }
+
+// A new leader replaces the last entry of a Ready that is held for its membership change.
+func TestLeaderChangesWhileAReadyIsHeld(t *testing.T) {
+	n := newTestNet(t, 3)
+	node := n.nodes[3]
+	node.slow = true
+	change, err := memberChangeEntry([]raftpb.ConfChangeSingle{{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 4}})
+	n.must(err)
+	change.Index, change.Term = 2, 2
+	receive := func(m raftpb.Message) {
+		m.Type, m.To = raftpb.MsgApp, 3
+		n.turn(3, func(r *Replica) { r.handleMessages(n.now, []raftpb.Message{m}) })
+	}
+	receive(raftpb.Message{From: 1, Term: 2, Index: 1, LogTerm: 1, Commit: 3, Entries: []raftpb.Entry{
+		change, {Index: 3, Term: 2, Data: []byte("kept")}, {Index: 4, Term: 2, Data: []byte("replaced")},
+	}})
+	if node.r.ready.held == nil {
+		t.Fatal("no Ready is held")
+	}
+	receive(raftpb.Message{From: 2, Term: 3, Index: 3, LogTerm: 2, Commit: 4, Entries: []raftpb.Entry{
+		{Index: 4, Term: 3, Data: []byte("new")},
+	}})
+	n.flush(3)
+	n.wantApplied(3, "kept", "new")
+	n.start(node)
+	n.turn(3, nil)
+	n.wantApplied(3, "kept", "new")
+}
