@@ -115,6 +115,7 @@ class Client:
     def _reset(self):
         self._changed = threading.Condition()  # guards the fields below, and those of the locks
         self._held = set()
+        self._turns = {}  # by Lock: the thread that is in its block, and then those that wait to enter
         self._untold = []  # lost locks whose on_lost was not called yet
         self._has_thread = False
         self._is_renewing = False
@@ -146,6 +147,8 @@ class Client:
         limit    lets up to so many clients hold the lock at the same time. All of them name the
                  same limit. permits is for a client that counts as several.
         on_lost  is called with the Lock, in a thread of its own, if the lock is lost.
+
+        The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         names = [_parse_name(name) for name in names]
         mode = "shared" if shared else "exclusive" if limit is None else "permit"
@@ -158,14 +161,7 @@ class Client:
             path = "/v1/multilock/"
             body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in names]
         description = ", ".join("/".join(name) for name in names)
-        sent_at, grant = _Acquisition(self, description, path, body, wait).run()
-        lock = Lock(self, description, path, sent_at, grant, on_lost)
-        try:
-            self._keep(lock)
-        except RuntimeError:  # the system allows no more threads
-            lock.release()
-            raise
-        return lock
+        return Lock(self, description, path, body, wait, on_lost)
 
     def _keep(self, lock):
         """Renew a lock until its end."""
@@ -241,15 +237,126 @@ class Client:
 
 
 class Lock:
-    """A lock that is held, or several that were taken together. Any thread may use it.
+    """A lock, or several that are taken together. Any thread may use it.
 
-    token is the fencing token, which is greater than those of all earlier holders. tokens has
-    one for each lock, in the order of their names.
+    Each with statement holds the lock, or raises. The first one uses the grant of Client.lock, and
+    later ones take the lock again. Threads take turns, also with a shared lock or a semaphore. A
+    thread that is already in the block gets a RuntimeError.
+
+    token is the fencing token of the latest grant, which is greater than those of all earlier
+    holders. tokens has one for each lock, in the order of their names.
     """
+
+    def __init__(
+        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object
+    ) -> None:
+        self._client = client
+        self._description = description
+        self._path = path
+        self._body = body
+        self._wait = wait
+        self._on_lost = on_lost
+        # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
+        self._local = threading.local()
+        self._acquire(wait)
+
+    def __enter__(self) -> "Lock":
+        end = math.inf if self._wait is None else _clock() + self._wait
+        thread = threading.current_thread()
+        with self._client._changed:
+            if thread in self._client._turns.get(self, ()):
+                raise RuntimeError("lock %s: this thread is already in a with block of this Lock" % self._description)
+        try:
+            self._wait_for_turn(thread, end)
+            if self._grant._block_thread or self._grant._is_released:
+                self._acquire(None if self._wait is None else max(end - _clock(), 0))
+            grant = self._local.grant = self._grant
+            grant._block_thread = thread
+            if grant.lost:
+                grant.release()  # what is left of several locks
+                grant.check()
+        except BaseException:  # also KeyboardInterrupt
+            self._end_turn(thread)
+            raise
+        return self
+
+    def __exit__(self, exc_type, exc_value, traceback):
+        grant = self._grant
+        try:
+            grant.release()
+            if grant._releasing_thread not in (grant._block_thread, threading.current_thread()):
+                raise LockLost("%s: another thread released it before the end of the block" % self._description)
+        except LockLost:
+            if exc_type is None:
+                raise
+        except LockdError as e:  # the work was done under the lock, and the lease ends by itself
+            logging.getLogger("lockd").warning("%s", e)
+        finally:
+            self._end_turn(grant._block_thread)
+
+    @property
+    def lost(self):
+        """Whether others may have the lock."""
+        return self._grant.lost
+
+    def check(self):
+        """Raise LockLost if others may have the lock."""
+        self._grant.check()
+
+    def release(self):
+        """Release the lock. A second call does nothing, even if another thread has entered since.
+
+        LockLost tells that the lock was not held to the end. Another LockdError tells that no
+        node has confirmed the release: then others get the lock when its TTL is over.
+        """
+        getattr(self._local, "grant", self._grant).release()
+
+    def _acquire(self, wait: "float | None") -> None:
+        """Take the lock, and renew it from now on."""
+        sent_at, answer = _Acquisition(self._client, self._description, self._path, self._body, wait).run()
+        on_lost = self._report_loss if self._on_lost else None
+        grant = _Grant(self._client, self._description, self._path, sent_at, answer, on_lost)
+        # In this order, a thread that passes check() cannot read the token of an earlier grant.
+        self.tokens, self.token = grant.tokens, grant.tokens[0]
+        self._grant = grant
+        try:
+            self._client._keep(grant)
+        except RuntimeError:  # the system allows no more threads
+            grant.release()
+            raise
+
+    def _report_loss(self, grant: "_Grant") -> None:
+        self._local.grant = grant  # a release() in on_lost must not hit a later grant
+        self._on_lost(self)
+
+    def _wait_for_turn(self, thread: threading.Thread, end: float) -> None:
+        """Wait until the threads that came earlier have left the block. Raise LockHeld at the time end."""
+        with self._client._changed:
+            threads = self._client._turns.setdefault(self, [])
+            threads.append(thread)
+            while threads[0] is not thread:
+                time_left = end - _clock()
+                if time_left <= 0:
+                    text = "lock %s: another thread is using this Lock" % self._description
+                    holder = {"owner": self._client._owner, "token": self.token}
+                    raise LockHeld(text, {"code": "lock_held", "holders": [holder]}, 409)
+                self._client._changed.wait(min(time_left, threading.TIMEOUT_MAX))
+
+    def _end_turn(self, thread: threading.Thread) -> None:
+        with self._client._changed:
+            threads = self._client._turns.get(self, [])
+            if thread in threads:  # a fork empties the list
+                threads.remove(thread)
+                if not threads:
+                    del self._client._turns[self]
+                self._client._changed.notify_all()
+
+
+class _Grant:
+    """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
 
     def __init__(self, client, description, path, sent_at, grant, on_lost):
         self.tokens = [g["token"] for g in grant.get("grants", [grant])]
-        self.token = self.tokens[0]
         self._client = client
         self._description = description
         self._path = path
@@ -257,20 +364,10 @@ class Lock:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._block_thread = None  # that has used it for a with statement
+        self._releasing_thread = None
         self._valid_until = 0  # when others may get the lock
         self._extend(_clock(), sent_at, grant)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, exc_type, exc_value, traceback):
-        try:
-            self.release()
-        except LockLost:
-            if exc_type is None:
-                raise
-        except LockdError as e:  # the work was done under the lock, and the lease ends by itself
-            logging.getLogger("lockd").warning("%s", e)
 
     @property
     def lost(self):
@@ -285,11 +382,7 @@ class Lock:
             raise LockLost("%s: %s" % (self._description, self._end_reason))
 
     def release(self):
-        """Release the lock. A second call does nothing.
-
-        LockLost tells that the lock was not held to the end. Another LockdError tells that no
-        node has confirmed the release: then others get the lock when its TTL is over.
-        """
+        """See Lock.release."""
         with self._client._changed:
             if self._is_released:
                 return
@@ -297,6 +390,7 @@ class Lock:
             self._lose_if_expired(now)
             lost_reason, self._end_reason = self._end_reason, "it was released"
             self._is_released = True
+            self._releasing_thread = threading.current_thread()
             self._client._held.discard(self)
             self._client._changed.notify_all()
             time_left = self._valid_until - now

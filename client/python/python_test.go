@@ -353,20 +353,20 @@ func TestNoMoreThreads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
 	for _, test := range []struct{ until, want string }{
-		{"l._renew_at + 0.5", "renewed"},
-		{"l._valid_until + 0.5", "told"},
+		{"l._grant._renew_at + 0.5", "renewed"},
+		{"l._grant._valid_until + 0.5", "told"},
 	} {
 		p := n.start(t, fmt.Sprintf(`
 told = threading.Event()
 l = lockd.Client(ttl=3).lock("jobs/nightly", on_lost=lambda l: told.set())
-first_end, fails_until = l._valid_until, %s
+first_end, fails_until = l._grant._valid_until, %s
 start = threading.Thread.start
 def start_or_fail(thread):
     if lockd._clock() < fails_until:
         raise RuntimeError("can't start new thread")
     start(thread)
 threading.Thread.start = start_or_fail
-while l._valid_until == first_end and not told.wait(0.01):
+while l._grant._valid_until == first_end and not told.wait(0.01):
     pass
 say("told" if told.is_set() else "renewed")
 `, test.until))
@@ -430,8 +430,8 @@ func TestDeadNodeAndLostAnswers(t *testing.T) {
 	p := n.startWithAddrs(t, dead+", "+server.URL+"/", `
 with lockd.Client(ttl=3).lock("jobs/nightly", wait=0) as l:
     say(l.token)
-    renewed_until = l._valid_until
-    while l._valid_until == renewed_until:
+    renewed_until = l._grant._valid_until
+    while l._grant._valid_until == renewed_until:
         l.check()
 `)
 	p.want("1")
