@@ -61,11 +61,11 @@ func (l *Lock) Token() uint64 { return l.tokens[0] }
 func (l *Lock) Tokens() []uint64 { return append([]uint64(nil), l.tokens...) }
 
 // Remaining returns for how long others certainly cannot get the lock, even if it is not
-// renewed again. It is 0 or less when the lock is lost.
+// renewed again. It is 0 or less when the lock is lost or released.
 func (l *Lock) Remaining() time.Duration {
 	l.client.renewer.mu.Lock()
 	defer l.client.renewer.mu.Unlock()
-	if l.lostErr != nil {
+	if _, held := l.client.renewer.held[l]; !held {
 		return 0
 	}
 	return l.validUntil - l.client.clock()
