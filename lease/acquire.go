@@ -77,6 +77,9 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if l == nil && (cmd.OneShot == nil || s.hasEnded(id)) {
 		return refuseLeaseNotFound()
 	}
+	if l != nil && l.isFenced {
+		return refuseFenced()
+	}
 	a := acquireContext{cmd: cmd, id: id, lease: l, keyHash: s.scratch.keyHash, isRepeat: isRepeat}
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal

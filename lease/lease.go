@@ -82,7 +82,9 @@ type lease struct {
 	// ttlStarted is set when the TTL runs. For a one-shot lease, it starts with the first
 	// grant.
 	ttlStarted bool
-	uses       lockCounts
+	// isFenced is set if the lease came from a backup and can neither be renewed nor acquire (lease_fence.go).
+	isFenced bool
+	uses     lockCounts
 	// isRemote is set if the home of the lease is in another group. This group then knows
 	// only the lease's id and its locks here.
 	isRemote bool
@@ -138,6 +140,7 @@ func (l *lease) expiryTimer() TimerChange {
 	return TimerChange{
 		ID:       TimerID{Kind: TimerLease, Lease: l.id},
 		Duration: milliseconds(l.ttlMillis), Promised: milliseconds(l.promisedMillis), Remaining: milliseconds(l.remainingMillis),
+		IsFenced: l.isFenced,
 	}
 }
 
@@ -229,6 +232,9 @@ func (cmd changeLease) apply(s *State) *leasepb.Result {
 	if l == nil {
 		return refuseLeaseNotFound()
 	}
+	if l.isFenced {
+		return refuseFenced()
+	}
 	l = s.mutableLease(l)
 	l.ttlMillis, l.promisedMillis, l.remainingMillis = cmd.TtlMs, cmd.PromisedMs, 0
 	if l.ttlStarted {
@@ -266,6 +272,9 @@ func (cmd createLease) apply(s *State) *leasepb.Result {
 		}
 		l = s.createLease(id, cmd.Namespace, cmd.New)
 		s.startLeaseTTL(l)
+	}
+	if l.isFenced {
+		return refuseFenced()
 	}
 	return resultForLease(l)
 }

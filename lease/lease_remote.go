@@ -99,7 +99,7 @@ func refuseWithoutTransaction() *leasepb.Result {
 // group can grant them alone. It returns false if the acquire needs a transaction.
 func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 	l := s.liveLease(IDFromBytes(cmd.Lease))
-	if l == nil || l.isRemote || l.isOneShot || l.hasLostLockIn(cmd.Locks[0].Namespace) {
+	if l == nil || l.isRemote || l.isOneShot || l.isFenced || l.hasLostLockIn(cmd.Locks[0].Namespace) {
 		return false
 	}
 	i, found := slices.BinarySearchFunc(l.remoteNamespaces, cmd.Locks[0].Namespace, compareRemoteNamespace)

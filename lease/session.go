@@ -433,6 +433,9 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 	if l == nil {
 		return refuseLeaseNotFound()
 	}
+	if l.isFenced {
+		return refuseFenced()
+	}
 	elsewhere := false
 	for _, granted := range k.lockEntries {
 		isRemote := l.listsNamespace(granted.lock.namespace) && !s.ownsNamespace(granted.lock.namespace) // the group of the lock checks it

@@ -148,7 +148,7 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeSharedText(&l.owner)
 	codeNumber(c, &l.ttlMillis)
 	codeNumber(c, &l.lockDelayMillis)
-	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle)
+	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced)
 	codeList(c, &l.metadata, (*metadataPair).code)
 	codeList(c, &l.remoteNamespaces, (*remoteNamespace).code)
 	codeNumber(c, &l.promisedMillis)

@@ -106,6 +106,7 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, f.namespace), "remote lease %v has no locks in namespace %s", l.id, f.namespace)
 	}
 	c.require(l.isRemote || !l.staysIdle, "lease %v has its home here, and a flag of remote leases", l.id)
+	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
 		c.require(uses.total() > 0 || l.staysIdle && len(l.remoteNamespaces) > 0, "remote lease %v has no locks", l.id)
 		c.require(len(l.pendingTransactions) == 0 && !l.isOneShot && l.ttlStarted, "remote lease %v is malformed", l.id)

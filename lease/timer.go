@@ -47,6 +47,8 @@ type TimerChange struct {
 	// starts the timer in full.
 	Remaining time.Duration
 	Stop      bool
+	// IsFenced is set for a lease whose timer no keepalive may renew or postpone (R26).
+	IsFenced bool
 }
 
 func (s *State) startTimer(c TimerChange) { s.outcome.Timers = append(s.outcome.Timers, c) }

@@ -34,6 +34,9 @@ type RestoreSummary struct {
 	LeaseKeyGrace time.Duration
 	// GrantPause is for how long the cluster will grant no lock.
 	GrantPause time.Duration
+	// FencedLeases is how many of the Leases can neither be renewed nor acquire, because of this restore or an
+	// earlier one.
+	FencedLeases int
 }
 
 // RestoreOptions are the choices of an operator who restores a cluster.
@@ -44,6 +47,9 @@ type RestoreOptions struct {
 	// LeaseKeyGrace is for how long the earlier lease keys are accepted when the node is served, or
 	// the longest TTL if that is longer.
 	LeaseKeyGrace time.Duration
+	// KeepBackupLeases lets the leases of a backup be renewed and acquire despite a GrantPause. The holder of a
+	// lease that took a lock after the backup then never learns that the lock is gone.
+	KeepBackupLeases bool
 }
 
 // restoringKey is the key under which a store records that a restore has not finished.
@@ -60,7 +66,9 @@ var (
 // it from a backup of size bytes. New fencing tokens are greater than all that can have been granted
 // since the backup (R16). Leases start with their full TTL when the node is served, and queued
 // requests are dropped. The backup lacks the locks that were granted later: with a GrantPause,
-// others get them only after it. After an error the store's data is useless, and Open refuses it.
+// others get them only after it, and the leases of the backup are fenced: they keep their locks until they
+// expire, but can neither be renewed nor acquire (R26). After an error the store's data is useless, and Open
+// refuses it.
 func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, from io.ReaderAt, size int64, o RestoreOptions) (got RestoreSummary, err error) {
 	if err := beginRestore(store); err != nil {
 		return got, err
@@ -68,6 +76,9 @@ func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, fro
 	m, all, err := readBackup(from, size, minRestoredToken(time.Now()))
 	if err != nil {
 		return got, err
+	}
+	if o.GrantPause > 0 && !o.KeepBackupLeases {
+		all.FenceLeases()
 	}
 	return createRestored(ctx, store, c, &m, all, o)
 }
@@ -79,6 +90,7 @@ func createRestored(ctx context.Context, store storage.Store, c systemgroup.Conf
 	c.Restored = &systemgroup.RestoredCluster{GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond)}
 	got = RestoreSummary{
 		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, LeaseKeyGrace: max(o.LeaseKeyGrace, ttl), GrantPause: o.GrantPause,
+		FencedLeases: countFencedLeases(all),
 	}
 	restoreLeaseKeys(c.Restored, m, got.LeaseKeyGrace)
 	if m.Access != nil {
@@ -117,6 +129,15 @@ func createGroups(ctx context.Context, store storage.Store, c systemgroup.Config
 	}
 	_, err := consensus.CreateInitialState(routing.SystemGroup, voters, system.Snapshot(), store)
 	return err
+}
+
+func countFencedLeases(all *lease.State) (count int) {
+	for timer := range all.Timers {
+		if timer.IsFenced {
+			count++
+		}
+	}
+	return count
 }
 
 func longestTTL(all *lease.State) time.Duration {

@@ -42,7 +42,9 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.StringVar(&r.backupPath, fromFlag, "", "the backup, a `file` that lockd cluster backup has written")
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil, "instead of a backup, the data `directory` of a node that has survived the loss of a majority; repeat the flag for each such node")
 	f.DurationVar(&r.GrantPause, "closed-for", 0, "`time` for which no lock is granted, because the last ones may be missing (default: none after a backup, and the longest TTL in use with --"+fromDataDirFlag+")")
-	f.BoolVar(&r.KeepLeases, "keep-leases", false, "with --"+fromDataDirFlag+", restore the leases even if the last entries of the log may be missing: one that lacks its last locks goes on without them")
+	f.BoolVar(&r.KeepLeases, "keep-leases", false, "let clients continue with their leases after a backup with --closed-for, or "+
+		"if the last entries of a --"+fromDataDirFlag+" may be missing; a holder then does not notice that its last "+
+		"locks are gone")
 	f.DurationVar(&r.LeaseKeyGrace, "grace", time.Hour, "`time` for which clients may go on with the leases that they had, once the cluster is served; at least the longest TTL of them")
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
 	for _, refused := range []string{"cluster", "join"} {
@@ -72,10 +74,11 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 		return err
 	}
 	if restored.GrantPause > 0 {
-		fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing. Leases can be renewed and released.\n", restored.GrantPause)
+		fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n", restored.GrantPause)
 	} else {
 		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, restore again with --closed-for and their TTL.")
 	}
+	r.printLeaseRules(stdout, restored)
 	for _, t := range restored.Tokens {
 		fmt.Fprintf(stdout, "The token %s of %s is valid again, also if it was revoked since. Revoke it with: lockd access revoke %s\n", t.ID, t.Name, t.ID)
 	}
@@ -89,12 +92,29 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	return nil
 }
 
+// printLeaseRules says what clients can do with the restored leases, and what that risks.
+func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.RestoreSummary) {
+	if restored.FencedLeases > 0 {
+		fmt.Fprintf(stdout, "%d leases from a backup can neither be renewed nor acquire: their clients need new ones. "+
+			"Their locks stay taken until they are released or their TTL runs out.\n", restored.FencedLeases)
+	}
+	renewable := restored.Leases - restored.FencedLeases
+	if renewable == 0 {
+		return
+	}
+	if len(r.dataDirs) > 0 {
+		fmt.Fprintf(stdout, "%d leases can be renewed and released.\n", renewable)
+		return
+	}
+	fmt.Fprintf(stdout, "Warning: %d leases stay renewable. A client that took a lock after the backup is not told "+
+		"that it has lost it, so the lock can have two holders. To prevent that, restore again with --closed-for and "+
+		"without --keep-leases.\n", renewable)
+}
+
 func (r *restoreOptions) checkSource() error {
 	switch {
 	case (r.backupPath == "") == (len(r.dataDirs) == 0):
 		return fmt.Errorf("name either a backup with --%s, or data directories with --%s", fromFlag, fromDataDirFlag)
-	case r.KeepLeases && len(r.dataDirs) == 0:
-		return fmt.Errorf("--keep-leases needs --%s", fromDataDirFlag)
 	case r.GrantPause != 0 && r.GrantPause < time.Second:
 		return errors.New("--closed-for: must be at least a second")
 	case len(r.config.Cluster.Nodes) > 1 || len(r.config.Cluster.JoinAddrs) > 0:
@@ -113,6 +133,7 @@ func (r *restoreOptions) restoreBackup(ctx context.Context, stdout io.Writer, lo
 	if err != nil {
 		return restored, err
 	}
+	r.KeepBackupLeases = r.KeepLeases
 	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
 		restored, err = sharding.Restore(ctx, store, c, backup, info.Size(), r.RestoreOptions)
 		return err

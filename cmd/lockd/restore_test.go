@@ -19,8 +19,8 @@ import (
 	"lockd/lease"
 )
 
-// After a restore, the holder of a lock continues to hold it, and all later tokens are
-// greater than any token that was granted after the backup (S2).
+// After a restore with --keep-leases, the holder of a lock continues to hold it, and all later
+// tokens are greater than any token that was granted after the backup (S2).
 func TestBackupAndRestore(t *testing.T) {
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
@@ -42,7 +42,8 @@ func TestBackupAndRestore(t *testing.T) {
 
 	data := filepath.Join(dir, "new")
 	restore := func(from string) int {
-		return command("restore", "--from", from, "--data-dir", data, "--closed-for=1s", "--groups=2", "--heartbeat=20ms", "--election=100ms")
+		return command("restore", "--from", from, "--data-dir", data, "--closed-for=1s", "--keep-leases",
+			"--groups=2", "--heartbeat=20ms", "--election=100ms")
 	}
 	if status := restore(file); status != cli.ExitOK || !strings.Contains(stdout.String(), " 1 leases with 1 locks") || !strings.Contains(stdout.String(), "accepts the earlier one for 1h0m0s") || !strings.Contains(stdout.String(), "No lock is granted for the first 1s") {
 		t.Fatalf("restore: %d, %s%s", status, &stdout, &stderr)
@@ -86,6 +87,83 @@ func TestBackupAndRestore(t *testing.T) {
 		if status := restore(file); status != cli.ExitFailed || !strings.Contains(stderr.String(), file) {
 			t.Errorf("restored %d bytes of %d: %d, %s", len(broken), len(archive), status, &stderr)
 		}
+	}
+}
+
+// R26: a lease may have taken locks after the backup. With --closed-for its holder is told that the lease is gone,
+// also after a restart and after the restore of a later backup. Otherwise the operator is warned.
+func TestRestoreFencesLeases(t *testing.T) {
+	dir := t.TempDir()
+	command := func(args ...string) string {
+		t.Helper()
+		var stdout, stderr bytes.Buffer
+		if status := cli.Run(t.Context(), program(), withCommand(args), &stdout, &stderr); status != cli.ExitOK {
+			t.Fatalf("%v: %d, %s%s", args, status, &stdout, &stderr)
+		}
+		return stdout.String()
+	}
+	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
+	_, grant := node.acquire(t, `{"ttl":"5m"}`)
+	secret := grant["lease"].(string)
+	command("cluster", "backup", filepath.Join(dir, "old.zip"), "--addr", node.url)
+	node.stop()
+
+	for _, c := range []struct {
+		name, from string
+		flags      []string
+		isFenced   bool
+	}{
+		{"open", "old", nil, false},
+		{"kept", "old", []string{"--closed-for=1s", "--keep-leases"}, false},
+		{"closed", "old", []string{"--closed-for=1s"}, true},
+		{"again", "closed", []string{"--keep-leases"}, true},
+	} {
+		data := filepath.Join(dir, c.name)
+		out := command(append([]string{"restore", "--from", filepath.Join(dir, c.from+".zip"), "--data-dir", data,
+			"--groups=2", "--heartbeat=20ms", "--election=100ms"}, c.flags...)...)
+		warns, tells := strings.Contains(out, "two holders"), strings.Contains(out, "neither be renewed nor acquire")
+		if warns == c.isFenced || tells != c.isFenced {
+			t.Errorf("%s: %s", c.name, out)
+		}
+		start(t, io.Discard, "--data-dir", data).stop()
+		node = start(t, io.Discard, "--data-dir", data)
+		checkRestoredLease(t, node, secret, c.isFenced)
+		command("cluster", "backup", data+".zip", "--addr", node.url)
+		node.stop()
+	}
+}
+
+// checkRestoredLease uses a restored lease that holds jobs/nightly in all ways that prove it alive.
+func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool) {
+	t.Helper()
+	var status int
+	proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {
+		status, _ = node.acquire(t, `{}`)
+		return status != http.StatusServiceUnavailable
+	})
+	if status != http.StatusConflict {
+		t.Errorf("another client gets %d for the lock of the lease", status)
+	}
+	type object = map[string]any
+	locks := []object{{"namespace": "left", "lock": "x"}, {"namespace": "right", "lock": "x"}}
+	for _, request := range []struct {
+		path string
+		body object
+	}{
+		{"/v1/leases/" + secret + "/keepalive", object{}},
+		{"/v1/leases/" + secret + "/keepalive", object{"ttl": "10m"}},
+		{"/v1/namespaces/jobs/locks/nightly/acquire", object{"lease": secret}},
+		{"/v1/multilock/acquire", object{"lease": secret, "locks": locks}},
+	} {
+		got := proc.PostJSON(node.url, request.path, request.body)
+		isGone := got.StatusCode == http.StatusNotFound && got.Body["code"] == "lease_not_found"
+		if isFenced && !isGone || !isFenced && got.StatusCode != http.StatusOK {
+			t.Errorf("%s with %v: %d, %v", request.path, request.body, got.StatusCode, got.Body)
+		}
+	}
+	batch := proc.PostJSON(node.url, "/v1/leases/keepalive", object{"leases": []string{secret}}).RequireStatus(t, 200)
+	if result := batch.Body["results"].([]any)[0].(object); (result["code"] == "lease_not_found") != isFenced {
+		t.Errorf("a batch of keepalives: %v", result)
 	}
 }
 

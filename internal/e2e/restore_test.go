@@ -51,7 +51,7 @@ func TestRestoreAfterAllNodesAreGone(t *testing.T) {
 	again.JoinNewNode()
 	url := again.JoinNewNode().URL
 	mustHold(t, url, "x", pair.StringField("lease_id"), tokens)
-	proc.PostJSON(url, "/v1/leases/"+pair.StringField("lease")+"/keepalive", nil).RequireStatus(t, 200)
+	proc.PostJSON(url, "/v1/leases/"+pair.StringField("lease")+"/keepalive", nil).RequireStatus(t, 404) // R26
 	if len(held) == 0 || len(held) == len(l.held) {
 		t.Fatalf("%d locks kept before the backup, %d altogether: the test exercised too little", len(held), len(l.held))
 	}

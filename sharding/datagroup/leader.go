@@ -184,6 +184,9 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	if !l.shard.State.OwnsHash(id.HomeHash()) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_WRONG_GROUP}
 	}
+	if l.isFenced(id) {
+		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_NOT_FOUND}
+	}
 	if tm := l.timers.leaseTimers.timersByID[id]; tm != nil && l.checkpoints.renewCheckpoint(tm) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
@@ -205,11 +208,20 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	return o
 }
 
+// isFenced reports whether a restore has made a lease unrenewable (R26). Such a lease always has a timer.
+func (l *shardLeader) isFenced(id lease.ID) bool {
+	tm := l.timers.leaseTimers.timersByID[id]
+	return tm != nil && tm.isFenced
+}
+
 // changeTTL renews a lease and gives it another TTL. No answer that its holder got before
 // becomes wrong: the timer is never shortened, and the log has for how long the lease must
 // still live if that is longer than the new TTL. The answer is the lease.
 func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTTL) queryReply {
 	id, ttl := lease.IDFromBytes(q.Lease), time.Duration(q.TtlMs)*time.Millisecond
+	if l.isFenced(id) {
+		return queryReply{err: lease.ErrLeaseNotFound}
+	}
 	tm := l.timers.leaseTimers.timersByID[id]
 	if tm != nil && (tm.isTTLChanging || l.checkpoints.renewCheckpoint(tm)) {
 		return queryReply{err: routing.ErrExpiring} // the next change must know what the answer to this one promises

@@ -138,6 +138,8 @@ type leaderTimer[K comparable] struct {
 	// isDistrusted is set while an entry from before a cancelled move may still end the lease, or
 	// leave it less time than the timer.
 	isDistrusted bool
+	// isFenced is set for a lease from a backup whose keepalives are refused (R26).
+	isFenced bool
 }
 
 // hasPendingRenewal tells whether a keepalive without a confirmation would extend the timer.
@@ -165,7 +167,7 @@ func (t *timerHeap[K]) appendTimer(now time.Duration, id K, c lease.TimerChange)
 	if t.timersByID == nil {
 		t.timersByID = make(map[K]*leaderTimer[K])
 	}
-	tm := &leaderTimer[K]{id: id}
+	tm := &leaderTimer[K]{id: id, isFenced: c.IsFenced}
 	tm.setDuration(now, c)
 	tm.checkpointedAt, tm.hasCheckpoint = now, c.Remaining > 0 || c.ID.Kind == lease.TimerLockDelay
 	tm.nextCheckAt = t.nextCheck(tm)
@@ -206,9 +208,10 @@ func (t *timerHeap[K]) stopTimer(id K) {
 }
 
 // expectRenewal records the arrival of a keepalive. The timer does not fire before the
-// keepalive is confirmed or maxPostponement is over. A firing timer ignores it (R6).
+// keepalive is confirmed or maxPostponement is over. A firing timer ignores it (R6), and so does a fenced
+// one, whose keepalive will be refused.
 func (t *timerHeap[K]) expectRenewal(received time.Duration, id K) {
-	if tm := t.timersByID[id]; tm != nil && tm.heapIndex != firingIndex {
+	if tm := t.timersByID[id]; tm != nil && tm.heapIndex != firingIndex && !tm.isFenced {
 		tm.lastKeepaliveAt = max(tm.lastKeepaliveAt, received)
 	}
 }
