@@ -106,6 +106,7 @@ const (
 	ModeConflict        ProblemCode = "mode_conflict"
 	IdempotencyMismatch ProblemCode = "idempotency_mismatch"
 	QuotaExceeded       ProblemCode = "quota_exceeded"
+	WrongCluster        ProblemCode = "wrong_cluster"   // Lockd-Cluster names another cluster; not done
 	Unavailable         ProblemCode = "unavailable"     // certainly not done
 	OutcomeUnknown      ProblemCode = "outcome_unknown" // done or not done
 	Internal            ProblemCode = "internal"        // done or not done

@@ -20,6 +20,9 @@ info:
     `not_found`, one that exists for other methods 405 `method_not_allowed` with `Allow`. A 502, 503 or 504 without a
     `code` of ours comes from a proxy and tells nothing about the outcome. HEAD is answered wherever GET is.
 
+    Every response has the id of its cluster in the header `Lockd-Cluster`, once the node knows it. Any request can name
+    the cluster that it means in the same header. Another cluster refuses it with 421 `wrong_cluster`, without effect.
+
     A request that fails with `unavailable` was certainly not done. One that fails with `outcome_unknown` may have been:
     repeating it is safe with the same lease or with the same `Idempotency-Key`.
 
@@ -1245,7 +1248,9 @@ components:
   headers:
     LockdLease: {description: The `lease` of the body., schema: {type: string}}
     TokenLocation: {description: Where the token can be revoked., schema: {type: string}}
-    LockdLeader: {description: "If another node's leader decided: its REST address, to be asked next time.", schema: {type: string}}
+    LockdLeader:
+      description: "If another node's leader decided: its REST address. Check `Lockd-Cluster` there before using it."
+      schema: {type: string}
     RetryAfter: {description: When to try again in whole seconds; `retry_after_ms` has it exactly., schema: {type: integer}}
 
   responses:
@@ -2104,6 +2109,7 @@ components:
             - unauthenticated
             - unavailable
             - would_lose_quorum
+            - wrong_cluster
         needs: {$ref: "#/components/schemas/Rule"}
         field: {type: string, description: "Of `invalid_request`: the member, parameter or header that is wrong."}
         retry_after_ms: {type: integer, minimum: 1, description: When it is worth trying again.}

@@ -44,6 +44,7 @@ var problemMappings = []problemMapping{
 	{matchesTarget(context.Canceled), http.StatusGatewayTimeout, string(api.OutcomeUnknown), "The outcome is unknown"},
 	{matchesTarget(context.DeadlineExceeded), http.StatusGatewayTimeout, string(api.OutcomeUnknown), "The outcome is unknown"},
 	{matchesType[*api.InvalidError], http.StatusBadRequest, "invalid_request", "The request is not valid"},
+	{matchesType[*wrongClusterError], http.StatusMisdirectedRequest, string(api.WrongCluster), "It is another cluster"},
 	{matchesType[*tooLargeError], http.StatusRequestEntityTooLarge, "too_large", "The request is too large"},
 	{matchesType[*guard.UnauthenticatedError], http.StatusUnauthorized, "unauthenticated", "The caller is not known"},
 	{matchesType[*guard.ForbiddenError], http.StatusForbidden, "forbidden", "Forbidden"},

@@ -34,6 +34,7 @@ var contractCodes = []string{
 	"409 too_few_nodes",     // an extension
 	"409 would_lose_quorum", // an extension
 	"413 too_large",
+	"421 wrong_cluster",
 	"422 idempotency_mismatch",
 	"429 quota_exceeded",
 	"500 internal", // not in the contract: a fault of the server

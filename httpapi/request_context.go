@@ -96,16 +96,24 @@ func (x *requestContext) reportToMetrics() {
 	x.matchedRoute = nil
 }
 
+// beginResponse names the cluster. A node that has just started may learn it during the request.
+func (x *requestContext) beginResponse(status int) {
+	x.statusCode = status
+	if cluster := x.server.clusterHeaderValue(); cluster != nil {
+		x.Header()[clusterHeader] = cluster
+	}
+}
+
 func (x *requestContext) WriteHeader(status int) {
 	if x.statusCode == 0 {
-		x.statusCode = status
+		x.beginResponse(status)
 	}
 	x.ResponseWriter.WriteHeader(status)
 }
 
 func (x *requestContext) Write(b []byte) (int, error) {
 	if x.statusCode == 0 {
-		x.statusCode = http.StatusOK
+		x.beginResponse(http.StatusOK)
 	}
 	return x.ResponseWriter.Write(b)
 }

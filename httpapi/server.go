@@ -41,6 +41,9 @@ import (
 type Config struct {
 	// Config says which requests are admitted. Its Logger gets the errors that an operator must look at.
 	guard.Config
+	// ClusterID returns the id of the node's cluster for the header Lockd-Cluster, or "" until the node
+	// knows it. Without an id, responses name no cluster, and requests that name one are refused.
+	ClusterID func() string
 	// AuditLog records the requests that need force, operate, backup or admin.
 	AuditLog *audit.Log
 	// RouteObserver is called once for each route, with its method and path pattern. It
@@ -70,6 +73,7 @@ type Server struct {
 	unmatchedRoute   *route
 	webPages         http.Handler // nil: none
 	cachedProofs     atomic.Pointer[leaseProofs]
+	cachedClusterID  atomic.Pointer[[]string]
 	contextPool      sync.Pool
 
 	// servingContext ends when the process shuts down, and with it all waits, event
@@ -132,6 +136,9 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
 		s.contextPool.Put(x)
 	}()
 	err := s.guard.CheckHostAndOrigin(r)
+	if err == nil {
+		err = s.checkCluster(r)
+	}
 	if err == nil {
 		s.matchRoute(x, r)
 		err = x.matchedRoute.checkAndHandle(x, r.WithContext(context.WithoutCancel(x.clientContext)))

@@ -101,6 +101,15 @@ func nodeState(t *routing.Topology, n *shardpb.Node) api.NodeState {
 	return api.NodeActive
 }
 
+// ClusterID returns the id of the cluster, or "" until the node knows it. The id is random, and a
+// restored cluster has a new one.
+func (n *Node) ClusterID() string {
+	if t := n.core.AdoptedTopology.Current(); t != nil {
+		return t.ClusterID
+	}
+	return ""
+}
+
 // RingEpoch returns the epoch of the ring by which this node routes, or 0 before it has a
 // ring.
 func (n *Node) RingEpoch() uint64 {

@@ -84,7 +84,7 @@ func Start(t testing.TB) *Node {
 		t.Fatal("lockdtest: ", errors.Join(err, store.Close()))
 	}
 	n := &Node{t: t, addr: rest.Addr().String(), service: service}
-	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{}, service))
+	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{ClusterID: service.ClusterID}, service))
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(&gatedListener{rest, &n.gate}) }) // ends with Shutdown
 	t.Cleanup(func() {

@@ -70,7 +70,8 @@ type clientServers []clientServer
 func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
 	service := meteredService{node, m, c.lastBackup(), logger}
 	rest := httpapi.New(httpapi.Config{
-		AuditLog: auditLog,
+		ClusterID: node.ClusterID,
+		AuditLog:  auditLog,
 		RouteObserver: func(method, route string) httpapi.Observer {
 			return m.Route(method, route).ObserveRequest
 		},
