@@ -59,6 +59,8 @@ type acquisition struct {
 	failures    int      // in a row
 	lastErr     error    // the last failure
 	lastErrAt   time.Duration
+
+	hasHintFailed bool // then the call uses only configured nodes
 }
 
 // acquireAnswer is the answer to one request.
@@ -172,6 +174,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		return nil, a.refuse(err)
 	default:
 		a.lastErr, a.lastErrAt = err, now
+		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
 	}
 	if a.refusal != nil && a.plan.isOver(now) {
 		if isHeld {
@@ -235,12 +238,22 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 // has none of the open requests: the others may hang or fail.
 func (a *acquisition) sendRequest() {
 	r := a.acquireRequest(a.plan.requestWait)
-	node := a.client.nodes.choose(r.namespace, a.openNodes)
-	now := a.client.clock()
-	if at, more := a.plan.nextRequest(now, len(a.openNodes) == 0); more {
+	now, nodes := a.client.clock(), a.client.nodes
+	namespace := r.namespace
+	if a.hasHintFailed {
+		namespace = ""
+	}
+	node := nodes.choose(now, namespace, a.openNodes)
+	at, more := a.plan.nextRequest(now, len(a.openNodes) == 0)
+	a.openNodes = append(a.openNodes, node)
+	if !slices.ContainsFunc(a.openNodes, nodes.isNamed) {
+		// A silent hint looks like a wait in the queue. So the request stays open and keeps its place,
+		// and a configured node gets it too.
+		at, more = now+hintTimeout, true
+	}
+	if more {
 		a.nextRequest.Reset(at - now)
 	}
-	a.openNodes = append(a.openNodes, node)
 	go a.send(node, r)
 }
 

@@ -75,11 +75,15 @@ type Client struct {
 	// Credentials are for https:// addresses and for nodes that ask who the client is.
 	// New takes them from the environment.
 	Credentials Credentials
+	// IgnoreLeaderHints keeps the client to the addresses that New was given. By default it saves a
+	// hop by sending requests to the leader that a node names, once it has confirmed that the address
+	// belongs to the same cluster. New sets it unless LOCKD_IGNORE_LEADER_HINTS is empty, 0 or false.
+	IgnoreLeaderHints bool
 	// HTTPClient sends the requests. It should have no Timeout, and follows no redirects.
 	// Nil stands for a client that fits, with the certificates of Credentials.
 	HTTPClient *http.Client
 	// ObserveCall is called after each request to a node, from many goroutines at
-	// the same time, and should return soon. It may be nil.
+	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported.
 	ObserveCall func(Call)
 	// ObserveTokenExpiry is called, in the same way, after each answer that tells when the access
 	// token ends. Nodes tell that in its last 14 days.
@@ -91,6 +95,7 @@ type Client struct {
 	lastToken   atomic.Pointer[fileToken]
 	renewer     *leaseRenewer
 	cleanups    backgroundCalls // requests that outlive the call that began them
+	probes      backgroundCalls // of leader hints
 }
 
 // Call describes one request to one node.
@@ -118,6 +123,7 @@ func New(addrs ...string) *Client {
 		clock:       newClock(),
 		Credentials: CredentialsFromEnvironment(),
 	}
+	c.IgnoreLeaderHints = ignoreLeaderHintsFromEnvironment()
 	c.defaultHTTP = sync.OnceValues(c.newHTTPClient)
 	c.renewer = newLeaseRenewer(c)
 	return c
@@ -203,6 +209,8 @@ func (c *Client) Close() error {
 		errs = append(errs, l.Unlock())
 	}
 	c.cleanups.Wait()
+	c.nodes.cancelProbes()
+	c.probes.Wait()
 	c.closeIdleConnections()
 	return errors.Join(errs...)
 }

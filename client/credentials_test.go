@@ -123,7 +123,8 @@ func TestTokenIsNotLedElsewhere(t *testing.T) {
 	if err := c.Do(t.Context(), Request{Path: "/"}, nil); err == nil || len(*sent) != 1 {
 		t.Errorf("sent to %q, %v", *sent, err)
 	}
-	c, sent = sentTokens(http.Header{"Lockd-Leader": {"10.0.0.1:8080"}}, http.StatusOK, "localhost:8080")
+	hint := http.Header{"Lockd-Leader": {"10.0.0.1:8080"}, clusterHeader: {"ours"}}
+	c, sent = sentTokens(hint, http.StatusOK, "localhost:8080")
 	c.Credentials = Credentials{AccessToken: "secret"}
 	for range 2 {
 		if err := c.Do(t.Context(), Request{Path: "/", namespace: "jobs"}, nil); err != nil {

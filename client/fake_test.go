@@ -33,6 +33,8 @@ func (r *fakeRequest) isFor(action string) bool { return strings.HasSuffix(r.URL
 type fakeCluster struct {
 	answer func(r *fakeRequest) any
 	leader string // is named in each answer
+	// clusterOf returns the cluster that the responses of a node name. Nil names none.
+	clusterOf func(node string) string
 	// ignoresContext delivers answers also after the client has stopped to wait.
 	ignoresContext bool
 
@@ -93,8 +95,11 @@ func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	header := http.Header{}
-	if f.leader != "" {
+	if f.leader != "" && f.leader != request.node {
 		header.Set("Lockd-Leader", f.leader)
+	}
+	if f.clusterOf != nil && f.clusterOf(request.node) != "" {
+		header.Set(clusterHeader, f.clusterOf(request.node))
 	}
 	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(strings.NewReader(string(raw)))}, nil
 }

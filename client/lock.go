@@ -291,6 +291,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 			}
 			lastIndex, wait = state.Index, maxRequestWait+callTimeout
 			r.Path = fmt.Sprintf("%s?index=%d&wait=%v", lock.Path(), lastIndex, maxRequestWait)
+			r.namespace = "" // at a hint, a wait could not be told from silence
 		}
 	}
 }

@@ -10,28 +10,24 @@ import (
 	"time"
 )
 
-const (
-	// silentLeaderPause is how long the address of a leader is left out after it did
-	// not answer. Behind a proxy or a port mapping it never does.
-	silentLeaderPause = time.Minute
-	// maxKnownLeaders bounds the namespaces whose leader a client remembers.
-	maxKnownLeaders = 1000
-)
+// maxKnownLeaders bounds the namespaces whose leader a client remembers.
+const maxKnownLeaders = 1000
 
 // nodeList chooses the node for each request: the leader of the namespace if it is
-// known, or else the node that answered last of those that the user named.
+// named or confirmed, or else the node that answered last of those that the user named.
 type nodeList struct {
-	named []string // base URLs; never changed. Other nodes are known as leaders.
+	named []string // base URLs; never changed. Other nodes are hints.
 
 	mu      sync.Mutex
 	order   []string // of the named nodes; the first one is asked next
 	leaders map[string]string
-	// silentUntil has the addresses of leaders that did not answer.
-	silentUntil map[string]time.Duration
+	cluster string // that a named node has last reported
+	// hints has the leaders that were probed or have failed.
+	hints map[string]hint
 }
 
 func newNodeList(addrs []string) *nodeList {
-	n := &nodeList{leaders: make(map[string]string), silentUntil: make(map[string]time.Duration)}
+	n := &nodeList{leaders: make(map[string]string), hints: make(map[string]hint)}
 	for _, addr := range addrs {
 		if node := baseURL(addr); node != "" && !slices.Contains(n.named, node) {
 			n.named = append(n.named, node)
@@ -53,13 +49,16 @@ func baseURL(addr string) string {
 	return "http://" + addr
 }
 
+func (n *nodeList) isNamed(node string) bool { return slices.Contains(n.named, node) }
+
 // choose returns the node to ask about a namespace, "" for requests about several. busy
 // has the nodes of open requests that wait for the same: the new request goes to the one
 // that has the fewest of them.
-func (n *nodeList) choose(namespace string, busy []string) string {
+func (n *nodeList) choose(now time.Duration, namespace string, busy []string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if leader, known := n.leaders[namespace]; known && !slices.Contains(busy, leader) {
+	leader, known := n.leaders[namespace]
+	if known && !slices.Contains(busy, leader) && (n.isNamed(leader) || n.isConfirmed(now, leader)) {
 		return leader
 	}
 	openRequests := func(node string) (count int) {
@@ -89,7 +88,7 @@ func leaderURL(node, leaderAddr string) string {
 func (n *nodeList) noteLeader(now time.Duration, namespace, leader string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if namespace == "" || leader == "" || now < n.silentUntil[leader] {
+	if namespace == "" || leader == "" || now < n.hints[leader].ignoredUntil {
 		return
 	}
 	if len(n.leaders) >= maxKnownLeaders {
@@ -98,16 +97,23 @@ func (n *nodeList) noteLeader(now time.Duration, namespace, leader string) {
 	n.leaders[namespace] = leader
 }
 
-// noteFailure has the next request go elsewhere. A node that was silent, rather than
-// unable to help, is not taken for a leader again for a while.
-func (n *nodeList) noteFailure(now time.Duration, node string, silent bool) {
+func (n *nodeList) forgetLeader(namespace string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.leaders, namespace)
+}
+
+// noteFailure has the next request go elsewhere. A node that is unusable, rather than
+// unable to help for the moment, is not taken for a leader again for a while.
+func (n *nodeList) noteFailure(now time.Duration, node string, isUnusable bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	known := len(n.leaders)
 	maps.DeleteFunc(n.leaders, func(_, leader string) bool { return leader == node })
-	if wasLeader := len(n.leaders) < known; wasLeader && silent {
-		maps.DeleteFunc(n.silentUntil, func(_ string, until time.Duration) bool { return until <= now })
-		n.silentUntil[node] = now + silentLeaderPause
+	if wasLeader := len(n.leaders) < known; isUnusable && (wasLeader || !n.isNamed(node)) {
+		h := n.hints[node]
+		h.ignoredUntil = now + failedHintPause
+		n.hints[node] = h
 	}
 	// Of several requests that fail at one node, only the first moves on.
 	if n.order[0] == node {

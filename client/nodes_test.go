@@ -1,11 +1,9 @@
 package client
 
 import (
-	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"lockd/api"
 )
 
 // The client asks the leader that an answer has named, with the scheme of the node that
@@ -14,6 +12,7 @@ func TestLeaderHint(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 		c.nodes = newNodeList([]string{"https://a"})
 		f.leader = "leader:8080"
+		f.clusterOf = func(string) string { return "ours" }
 		leaderIsUp := true
 		f.answer = func(r *fakeRequest) any {
 			if r.URL.Scheme != "https" || r.node == "leader:8080" && !leaderIsUp {
@@ -35,6 +34,7 @@ func TestLeaderHint(t *testing.T) {
 			if err := l.Unlock(); err != nil {
 				t.Fatal(err)
 			}
+			synctest.Wait() // for the probe
 			return sent[len(sent)-1].node
 		}
 		steps := []struct {
@@ -59,7 +59,7 @@ func TestNodeList(t *testing.T) {
 	n := newNodeList([]string{" 10.0.0.1:8080/", "", "https://b/lockd", "http://10.0.0.1:8080"})
 	check := func(want, namespace string, avoid ...string) {
 		t.Helper()
-		if got := n.choose(namespace, avoid); got != want {
+		if got := n.choose(0, namespace, avoid); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
@@ -71,6 +71,10 @@ func TestNodeList(t *testing.T) {
 		check(a, "jobs")
 	}
 	n.noteLeader(0, "jobs", leaderURL(a, "[::1]:8080"))
+	check(a, "jobs")
+	n.noteCluster("ours")
+	n.beginProbe(0, "http://[::1]:8080", "ours")
+	n.endProbe(0, "http://[::1]:8080", "ours", nil)
 	check("http://[::1]:8080", "jobs")
 	check(a, "other")
 	check(a, "jobs", "http://[::1]:8080")
@@ -78,30 +82,4 @@ func TestNodeList(t *testing.T) {
 	n.noteFailure(0, a, true)
 	n.noteFailure(0, a, true) // of a request that was sent to a before
 	check(b, "other")
-}
-
-// The address of a former leader can belong to another program, as addresses of containers are
-// used again.
-func TestLeaderIsReplacedByAnotherProgram(t *testing.T) {
-	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-		f.leader = "leader:8080"
-		f.answer = func(r *fakeRequest) any {
-			switch {
-			case r.node == "leader:8080":
-				return &api.Problem{Status: http.StatusNotFound} // without a code
-			case r.isFor("acquire"):
-				return grantFor(c.ttl())
-			}
-			return struct{}{}
-		}
-		for range 3 {
-			l, err := c.TryLock(t.Context(), Exclusive("jobs/nightly"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := l.Unlock(); err != nil {
-				t.Error(err)
-			}
-		}
-	})
 }

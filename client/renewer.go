@@ -226,7 +226,7 @@ func (r *leaseRenewer) shortenTTL(l *Lock, timeout time.Duration) {
 func (r *leaseRenewer) renew(batch []*Lock, leases []string, timeout time.Duration) {
 	var answer api.KeepaliveResults
 	keepalive := &Request{Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: &api.KeepaliveRequest{Leases: leases}}
-	node := r.client.nodes.choose("", nil)
+	node := r.client.nodes.choose(r.client.clock(), "", nil)
 	sentAt, err := r.client.sendTo(context.Background(), node, keepalive, timeout, &answer)
 	if err == nil && len(answer.Results) != len(batch) {
 		err = errors.New("the answer to the keepalive names other leases")

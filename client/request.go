@@ -16,7 +16,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -150,9 +149,20 @@ const (
 	maxRetryPause = 2 * time.Second
 )
 
-// send sends a request once, to the node that is best to ask: see sendTo.
-func (c *Client) send(ctx context.Context, r *Request, timeout time.Duration, answer any) (sentAt time.Duration, err error) {
-	return c.sendTo(ctx, c.nodes.choose(r.namespace, nil), r, timeout, answer)
+// send sends a request to the node that is best to ask: see sendTo. If that is a hint and it fails, a
+// configured node gets the request. So a request with a namespace must be safe to retry, and must not wait.
+func (c *Client) send(
+	ctx context.Context, r *Request, timeout time.Duration, answer any,
+) (sentAt time.Duration, err error) {
+	node := c.nodes.choose(c.clock(), r.namespace, nil)
+	if !c.nodes.isNamed(node) {
+		sentAt, err = c.sendTo(ctx, node, r, min(timeout, hintTimeout), answer)
+		if !errors.As(err, new(hintError)) || ctx.Err() != nil {
+			return sentAt, err
+		}
+		node = c.nodes.choose(c.clock(), "", nil)
+	}
+	return c.sendTo(ctx, node, r, timeout, answer)
 }
 
 // unsentError is a failed connection: the node has not got the request.
@@ -176,15 +186,17 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	status, err := c.exchange(ctx, node, r, answer)
 	now := c.clock()
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
-	problem, isAnswer := errors.AsType[*Error](err)
 	switch {
-	case isAnswer && problem.Code == "" && !slices.Contains(c.nodes.named, node):
-		status, err = 0, fmt.Errorf("the address of a former leader belongs to another program: %s", problem.Detail)
 	case isNetworkError && failed.Op == "dial" && !wasConnected.Load(), errors.As(err, new(*tls.CertificateVerificationError)):
 		err = unsentError{err}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
 		c.closeIdleConnections()
+	}
+	isUnusable := status == 0
+	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(err) {
+		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
+		err = hintError{err}
 	}
 	if c.ObserveCall != nil {
 		c.ObserveCall(Call{Method: cmp.Or(r.Method, http.MethodGet), Path: publicPath(r.Path), Addr: node, Status: status, Err: err, Duration: now - sentAt})
@@ -193,7 +205,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		return sentAt, err
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		c.nodes.noteFailure(now, node, status == 0)
+		c.nodes.noteFailure(now, node, isUnusable)
 	}
 	return sentAt, fmt.Errorf("%s: %w", strings.TrimPrefix(node, "http://"), err)
 }
@@ -214,14 +226,20 @@ func publicPath(path string) string {
 
 // exchange sends a request and reads the answer. The status is 0 if none has come.
 func (c *Client) exchange(ctx context.Context, node string, r *Request, answer any) (status int, err error) {
-	resp, err := c.SendTo(ctx, node, *r)
+	request, cluster := *r, c.nodes.clusterFor(node)
+	if cluster != "" {
+		request.Header = http.Header{clusterHeader: {cluster}}
+		maps.Copy(request.Header, r.Header)
+	}
+	resp, err := c.SendTo(ctx, node, request)
 	if resp == nil {
 		return 0, err
 	}
 	defer resp.Body.Close()
-	if leader := leaderURL(node, resp.Header.Get("Lockd-Leader")); c.canAuthorizeAt(leader) {
-		c.nodes.noteLeader(c.clock(), r.namespace, leader)
+	if cluster != "" && resp.Header.Get(clusterHeader) != cluster {
+		return resp.StatusCode, errOtherCluster
 	}
+	c.learnFrom(node, r.namespace, resp.Header)
 	if err != nil {
 		return resp.StatusCode, err
 	}
