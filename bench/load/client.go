@@ -159,7 +159,8 @@ func (c *benchClient) sendRequest(ctx context.Context, method, path string, body
 	}
 	// As package client does, ask the leader next time. A run with one address measures that node.
 	leader := resp.Header.Get("Lockd-Leader")
-	if i := slices.IndexFunc(c.addrs, func(addr string) bool { return strings.TrimPrefix(addr, "https://") == leader }); i >= 0 {
+	i := slices.IndexFunc(c.addrs, func(addr string) bool { return strings.TrimPrefix(addr, "https://") == leader })
+	if i >= 0 && !c.run.ignoreHints {
 		c.currentAddr = c.addrs[i]
 	}
 	switch {

@@ -32,6 +32,9 @@ type Config struct {
 	Addrs []string
 	// Credentials are for https:// addresses and for nodes with access control.
 	Credentials client.Credentials
+	// IgnoreLeaderHints keeps each client at its node. By default it moves to the leader that a node
+	// names, if that is one of Addrs.
+	IgnoreLeaderHints bool
 	// Workload is one of Workloads.
 	Workload string
 	// ClientCount is the number of concurrent clients. A single client is measured twice:
@@ -123,6 +126,7 @@ const leaseMargin = time.Minute
 type benchRun struct {
 	runID        string
 	credentials  client.Credentials
+	ignoreHints  bool
 	leaseTTL     time.Duration
 	currentPhase atomic.Int32
 	workloadKind workloadKind
@@ -132,6 +136,7 @@ type benchRun struct {
 
 func measureRun(ctx context.Context, c Config, id, target string) (*Report, error) {
 	r := &benchRun{runID: id, credentials: c.Credentials, workloadKind: workloads[c.Workload], leaseTTL: c.Warmup + c.Duration + leaseMargin}
+	r.ignoreHints = c.IgnoreLeaderHints
 	for i := range c.ClientCount {
 		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs))
 		defer r.clients[i].connection.close()

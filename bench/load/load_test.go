@@ -201,6 +201,15 @@ func TestClientsFollowTheLeader(t *testing.T) {
 	if n := requests.Load(); n != 2 {
 		t.Errorf("%d requests went to the follower, want the first one of two clients", n)
 	}
+	requests.Store(0)
+	staying := short("pair", 4, follower, leader)
+	staying.IgnoreLeaderHints = true
+	if _, err := Run(t.Context(), staying); err != nil {
+		t.Fatal(err)
+	}
+	if n := requests.Load(); n <= 2 {
+		t.Errorf("%d requests went to the follower, although hints are ignored", n)
+	}
 }
 
 func TestRefusalsAreCountedByCode(t *testing.T) {

@@ -23,7 +23,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` worked before")
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil, "`processes` on this machine to report CPU and written bytes of")
 	return c.runnable(func(ctx context.Context) error {
-		b.Addrs, b.Credentials = c.nodes.addrs, c.nodes.credentials
+		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}

@@ -83,21 +83,17 @@ func (c *call) verb(usage, summary string, args cobra.PositionalArgs, run func(c
 	return cli.NewCommand(usage, summary, args, func(*pflag.FlagSet) cli.RunFunc { return c.runnable(run) })
 }
 
-// addNodes adds nodes by host:port, which are tried after the present ones. They are asked
-// with the scheme of the first node, and left out if they must not get the access token.
-func (c *call) addNodes(addrs ...string) {
-	scheme, _, hasScheme := strings.Cut(c.nodes.addrs[0], "://")
-	if !hasScheme {
-		scheme = "http"
-	}
-	for _, addr := range addrs {
-		url := scheme + "://" + addr
+// addNodes adds nodes by URL, which are tried after the current ones. They are left out if they must
+// not get the access token.
+func (c *call) addNodes(urls ...string) {
+	for _, url := range urls {
 		if r, err := http.NewRequest(http.MethodGet, url, nil); err == nil && c.client.Authorize(r) == nil {
 			c.nodes.addrs = append(c.nodes.addrs, url)
 		}
 	}
 	next := client.New(c.nodes.addrs...)
 	next.Credentials, next.ObserveTokenExpiry = c.client.Credentials, c.client.ObserveTokenExpiry
+	next.IgnoreLeaderHints = c.client.IgnoreLeaderHints
 	c.client = next
 }
 

@@ -109,21 +109,6 @@ func (c *clusterCall) submitChange(ctx context.Context, method, path string, bod
 	return c.followChange(ctx, response.ID, others)
 }
 
-// otherNodes returns the REST addresses of all nodes, or none if the cluster does not
-// answer. If the change removes the node that was asked, the command follows the change
-// through the others. These addresses are used only to read that change: from this
-// machine, they may lead to another cluster.
-func (c *clusterCall) otherNodes(ctx context.Context) (addrs []string) {
-	var v api.Cluster
-	if err := c.read(ctx, "/v1/cluster", &v); err != nil {
-		return nil
-	}
-	for _, n := range v.Nodes {
-		addrs = append(addrs, n.Listen)
-	}
-	return addrs
-}
-
 func (c *clusterCall) waitForChange(ctx context.Context) error {
 	return c.followChange(ctx, c.Args[0], c.otherNodes(ctx))
 }

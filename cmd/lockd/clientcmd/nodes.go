@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -22,14 +23,15 @@ import (
 // for the access token itself, because every user of the machine can see the arguments of
 // a process.
 type nodeOptions struct {
-	addrs       []string
-	credentials client.Credentials
+	addrs             []string
+	credentials       client.Credentials
+	ignoreLeaderHints bool
 }
 
 const defaultAddr = "127.0.0.1:8080"
 
 // nodeFlags are the names of the flags in nodeOptions.
-var nodeFlags = []string{"addr", "cacert", "client-cert", "client-key", "token-file"}
+var nodeFlags = []string{"addr", "cacert", "client-cert", "client-key", "token-file", "ignore-leader-hints"}
 
 // lockVariables are set for the command of lockd run, and by scripts that use lockd acquire.
 var lockVariables = []string{"LOCKD_TOKEN", "LOCKD_FENCING_TOKEN", "LOCKD_LOCK", leaseVariable}
@@ -49,13 +51,15 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.credentials.ClientCertFile, "client-cert", standard.ClientCertFile, "`file` with a certificate to show to the nodes, also LOCKD_CLIENT_CERT")
 	f.StringVar(&o.credentials.ClientKeyFile, "client-key", standard.ClientKeyFile, "`file` with its key, also LOCKD_CLIENT_KEY")
 	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile, "`file` with an access token, also LOCKD_TOKEN_FILE; LOCKD_TOKEN has the token itself")
+	f.BoolVar(&o.ignoreLeaderHints, "ignore-leader-hints", client.New().IgnoreLeaderHints,
+		"use only the nodes in --addr, not addresses that they name, also LOCKD_IGNORE_LEADER_HINTS")
 }
 
 // newClient returns a client for the nodes. It reports once if the access token ends soon.
 func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	o.useLocalNode()
 	c := client.New(o.addrs...)
-	c.Credentials = o.credentials
+	c.Credentials, c.IgnoreLeaderHints = o.credentials, o.ignoreLeaderHints
 	var once sync.Once
 	c.ObserveTokenExpiry = func(expiry time.Time) {
 		once.Do(func() {
@@ -111,11 +115,16 @@ func localNodeFile(name string) string {
 
 // environment returns the variables with which another program reaches the same nodes.
 func (o *nodeOptions) environment() []string {
-	return []string{
+	variables := []string{
 		"LOCKD_ADDR=" + strings.Join(o.addrs, ","),
 		"LOCKD_CACERT=" + o.credentials.CACertFile,
 		"LOCKD_CLIENT_CERT=" + o.credentials.ClientCertFile,
 		"LOCKD_CLIENT_KEY=" + o.credentials.ClientKeyFile,
 		"LOCKD_TOKEN_FILE=" + o.credentials.AccessTokenFile,
 	}
+	// Only if needed: the program may be a node of an older release, which refuses unknown variables.
+	if name := "LOCKD_IGNORE_LEADER_HINTS"; o.ignoreLeaderHints || os.Getenv(name) != "" {
+		variables = append(variables, name+"="+strconv.FormatBool(o.ignoreLeaderHints))
+	}
+	return variables
 }
