@@ -10,8 +10,8 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// CounterJump is the least number that a restore adds to the counter. It exceeds all
-// numbers that the cluster can have used since the backup (R16).
+// CounterJump exceeds all numbers that one cluster can have used since a backup. A restore adds it to the counter if
+// it has no better bound (R16).
 const CounterJump = 1 << 40
 
 var wholeHashSpace = hashRanges{{First: 0, Last: ^uint64(0)}}
@@ -27,7 +27,11 @@ func mergeGroups(groups []*State, least uint64) (*State, error) {
 	s.runAsEntry(s.abortPendingTransactions)
 	s.runAsEntry(s.startTTLsOfHolders)
 	s.runAsEntry(s.clearLeaseCheckpoints)
-	s.counter = max(s.counter+CounterJump, least)
+	if least > s.counter {
+		s.counter = least // and no further: the next restore must be able to exceed it without seeing this state
+	} else {
+		s.counter += CounterJump
+	}
 	s.raiseIndexes()
 	if left := s.transactions.Len() + s.endedLeases.Len() + s.derived.remoteLeaseCount; left > 0 {
 		return nil, fmt.Errorf("%d transactions, ended leases and remote leases are unfinished", left)
@@ -132,6 +136,9 @@ type SurvivingMove struct {
 // its last entries, so the states may be of different moments, and contradict each other:
 // several groups can have a range, or none. The latest content counts, and locks of leases
 // without a record are released. The given states must not be used afterwards.
+//
+// least is the caller's bound for all tokens that were ever granted, and becomes the counter. If the states prove it
+// too small, as they do for 0, the counter grows by CounterJump instead.
 func CombineSurvivors(groups []*State, least uint64) (Survivors, error) {
 	var out Survivors
 	owned, moves := latestRanges(groups)

@@ -195,9 +195,9 @@ func (b *clusterBackup) writeArchive(w io.Writer) error {
 	return archive.Close()
 }
 
-// readBackup reads an archive and combines the states of all groups into one. The next
-// tokens of that state are greater than least.
-func readBackup(from io.ReaderAt, size int64, least uint64) (m backupManifest, all *lease.State, err error) {
+// readBackup reads an archive and combines the states of all groups into one, whose
+// counter is above all earlier tokens.
+func readBackup(from io.ReaderAt, size int64, source counterSource) (m backupManifest, all *lease.State, err error) {
 	archive, err := zip.NewReader(from, size)
 	if err != nil {
 		return m, nil, fmt.Errorf("not a backup, or an incomplete one: %w", err)
@@ -218,7 +218,11 @@ func readBackup(from io.ReaderAt, size int64, least uint64) (m backupManifest, a
 			return m, nil, err
 		}
 	}
-	all, err = lease.CombineBackups(groups, least)
+	counter, err := source.restoredCounter(greatestCounter(groups), m.TakenAt)
+	if err != nil {
+		return m, nil, err
+	}
+	all, err = lease.CombineBackups(groups, counter)
 	return m, all, err
 }
 

@@ -79,7 +79,7 @@ func TestBackupUnderMultiLocks(t *testing.T) {
 		if err := write(&archive); err != nil {
 			t.Fatal(err)
 		}
-		m, all, err := readBackup(bytes.NewReader(archive.Bytes()), int64(archive.Len()), 0)
+		m, all, err := readBackup(bytes.NewReader(archive.Bytes()), int64(archive.Len()), counterSource{now: time.Now()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -187,7 +187,7 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 		t.Errorf("after a restore that failed a node begins: %v", err)
 	}
 	half.Store.Close()
-	least := minRestoredToken(time.Now())
+	least := mustClockCounter(t, time.Now())
 	got, err := restoreInto(cfg(), bytes.NewReader(archive), int64(len(archive)), RestoreOptions{GrantPause: time.Second, LeaseKeyGrace: time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 	if _, err := n.AccessPolicy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	original, _, err := readBackup(bytes.NewReader(archive), int64(len(archive)), 0)
+	original, _, err := readBackup(bytes.NewReader(archive), int64(len(archive)), counterSource{now: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -241,22 +241,6 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 	}
 	if moves, err := n.ListMoves(t.Context()); err != nil || len(moves) > 0 {
 		t.Errorf("moves %v, %v", moves, err)
-	}
-}
-
-// S2: a backup can be restored again, or an older one after it. All tokens of the second
-// restored cluster are greater than those that the first has granted by then.
-func TestS2LaterRestoresGrantGreaterTokens(t *testing.T) {
-	first := time.Date(2026, 12, 17, 9, 0, 0, 0, time.UTC)
-	const granted = 5_000_000 // within a second; no group is that fast
-	if a, b := minRestoredToken(first), minRestoredToken(first.Add(time.Second)); b <= a+granted {
-		t.Errorf("tokens from %d on, and a second later from %d on", a, b)
-	}
-	if last := minRestoredToken(first.AddDate(30, 0, 0)); last >= 1<<53 {
-		t.Errorf("%d is no whole number to every reader of JSON", last)
-	}
-	if got := minRestoredToken(time.Unix(0, 0)); got != 0 {
-		t.Errorf("a clock that is wrong gives %d", got)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
-	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -33,7 +32,10 @@ func (r *Router) ResetGroup(ctx context.Context, req api.GroupReset, key *leasep
 	if err != nil {
 		return "", err
 	}
-	change.Founders, change.FirstCounter = chooseFounders(t, req, up), r.firstResetToken()
+	change.Founders = chooseFounders(t, req, up)
+	if change.FirstCounter, err = r.firstResetCounter(t); err != nil {
+		return "", err
+	}
 	e, answer, err := r.core.newChange(change, key)
 	id, err := finishRequest(ctx, r, e, answer, err)
 	if err != nil {
@@ -118,14 +120,27 @@ func chooseFounders(t *routing.Topology, req api.GroupReset, up []uint64) []uint
 	return able
 }
 
-// firstResetToken returns a number above all tokens of the lost group (R16), as a restore
-// does. If the clock is wrong, the tokens that this node knows are a second guess.
-func (r *Router) firstResetToken() uint64 {
-	least := minRestoredToken(r.core.WallClock())
+// firstResetCounter returns a number above all tokens of the lost group (R16).
+func (r *Router) firstResetCounter(t *routing.Topology) (uint64, error) {
+	known := greatestFirstCounter(t)
 	for _, sh := range *r.core.shards.Load() {
-		least = max(least, sh.Metrics.LastToken.Load()+lease.CounterJump)
+		known = max(known, sh.Metrics.LastToken.Load())
 	}
-	return least
+	counter, err := resetCounter(r.core.WallClock(), known)
+	if err != nil {
+		return 0, &api.RefusedError{Code: api.ChangeConflict, Detail: fmt.Sprintf(
+			"on node %s, %v: correct it, or send the request to another node", t.NodeName(r.core.Self), err)}
+	}
+	return counter, nil
+}
+
+// greatestFirstCounter returns the greatest counter with which a reset has started one of the current groups. It is
+// known even if all replicas of that group are lost.
+func greatestFirstCounter(t *routing.Topology) (greatest uint64) {
+	for _, g := range t.DataGroups {
+		greatest = max(greatest, g.FirstCounter)
+	}
+	return greatest
 }
 
 // removeLost queues the removal of the lost nodes. If the reset is requested again, they are

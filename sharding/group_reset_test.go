@@ -68,7 +68,8 @@ func TestLeasesAreNotRestoredDuringAReset(t *testing.T) {
 	for _, waits := range []bool{true, false} {
 		c := &survivingCluster{}
 		pauses := []*shardpb.GrantPause{{Number: 7, Group: 3, LeftMs: 60_000, Waits: waits}}
-		if err := c.combineGroups(&routing.Topology{GrantPauses: routing.GrantPauses{Open: pauses}}, nil, 0); err != nil || c.mayLackEntries != waits {
+		system := &routing.Topology{GrantPauses: routing.GrantPauses{Open: pauses}}
+		if err := c.combineGroups(system, nil, counterSource{now: time.Now()}); err != nil || c.mayLackEntries != waits {
 			t.Errorf("the reset waits for other groups: %v; the leases may lack locks: %v, %v", waits, c.mayLackEntries, err)
 		}
 	}

@@ -37,6 +37,11 @@ type RestoreSummary struct {
 	// FencedLeases is how many of the Leases can neither be renewed nor acquire, because of this restore or an
 	// earlier one.
 	FencedLeases int
+	// Counter is less than all new tokens.
+	Counter uint64
+	// AheadOfClockUntil is set if the new tokens are ahead of the clock. Until then, a restore without a LastToken
+	// may grant smaller ones.
+	AheadOfClockUntil time.Time
 }
 
 // RestoreOptions are the choices of an operator who restores a cluster.
@@ -50,6 +55,9 @@ type RestoreOptions struct {
 	// KeepBackupLeases lets the leases of a backup be renewed and acquire despite a GrantPause. The holder of a
 	// lease that took a lock after the backup then never learns that the lock is gone.
 	KeepBackupLeases bool
+	// LastToken, if set, is the greatest token that any client has seen. New tokens are then far above it, whatever
+	// the clock shows. Without it, a restore fails if the clock is evidently wrong.
+	LastToken *uint64
 }
 
 // restoringKey is the key under which a store records that a restore has not finished.
@@ -73,14 +81,17 @@ func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, fro
 	if err := beginRestore(store); err != nil {
 		return got, err
 	}
-	m, all, err := readBackup(from, size, minRestoredToken(time.Now()))
+	source := counterSource{now: time.Now(), lastToken: o.LastToken}
+	m, all, err := readBackup(from, size, source)
 	if err != nil {
 		return got, err
 	}
 	if o.GrantPause > 0 && !o.KeepBackupLeases {
 		all.FenceLeases()
 	}
-	return createRestored(ctx, store, c, &m, all, o)
+	got, err = createRestored(ctx, store, c, &m, all, o)
+	got.AheadOfClockUntil = source.aheadUntil(got.Counter)
+	return got, err
 }
 
 // createRestored creates the cluster in a store that beginRestore has marked.
@@ -90,7 +101,7 @@ func createRestored(ctx context.Context, store storage.Store, c systemgroup.Conf
 	c.Restored = &systemgroup.RestoredCluster{GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond)}
 	got = RestoreSummary{
 		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, LeaseKeyGrace: max(o.LeaseKeyGrace, ttl), GrantPause: o.GrantPause,
-		FencedLeases: countFencedLeases(all),
+		FencedLeases: countFencedLeases(all), Counter: all.Counter(),
 	}
 	restoreLeaseKeys(c.Restored, m, got.LeaseKeyGrace)
 	if m.Access != nil {
@@ -143,14 +154,6 @@ func countFencedLeases(all *lease.State) (count int) {
 func longestTTL(all *lease.State) time.Duration {
 	_, ms, _ := all.LongestTTL(lease.ID{}, math.MaxInt)
 	return time.Duration(ms) * time.Millisecond
-}
-
-// minRestoredToken returns a counter value above all that earlier restores can have led to,
-// even of the same backup (R16). It grows by eight million per second, and no group grants
-// locks that fast. It fits into a JSON number until 2060.
-func minRestoredToken(now time.Time) uint64 {
-	since := now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))
-	return uint64(max(0, since/time.Second)) << 23
 }
 
 // beginRestore marks an empty store as being restored, or returns errNotEmpty.
@@ -211,7 +214,8 @@ func RestoreFromDataDirs(ctx context.Context, store storage.Store, c systemgroup
 	if err := beginRestore(store); err != nil {
 		return got, err
 	}
-	cluster, err := readSurvivors(from, minRestoredToken(time.Now()))
+	source := counterSource{now: time.Now(), lastToken: o.LastToken}
+	cluster, err := readSurvivors(from, source)
 	if err != nil {
 		return got, err
 	}
@@ -223,6 +227,7 @@ func RestoreFromDataDirs(ctx context.Context, store storage.Store, c systemgroup
 		cluster.state, got.AreLeasesEnded = cluster.state.WithoutLeases(), true
 	}
 	got.RestoreSummary, err = createRestored(ctx, store, c, &cluster.manifest, cluster.state, o.RestoreOptions)
+	got.AheadOfClockUntil = source.aheadUntil(got.Counter)
 	return got, err
 }
 
@@ -236,7 +241,7 @@ type survivingCluster struct {
 	mayLackEntries bool
 }
 
-func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
+func readSurvivors(from []DataDir, source counterSource) (*survivingCluster, error) {
 	newest := make(map[consensus.GroupID]*consensus.SurvivingLog)
 	nodes := make(map[consensus.GroupID][]uint64) // with a complete log of the group
 	c := &survivingCluster{}
@@ -291,7 +296,7 @@ func readSurvivors(from []DataDir, least uint64) (*survivingCluster, error) {
 	if system.Access != nil {
 		c.manifest.Access = shardpb.MustMarshal(system.Access)
 	}
-	if err := c.combineGroups(system, newest, least); err != nil {
+	if err := c.combineGroups(system, newest, source); err != nil {
 		return nil, err
 	}
 	for _, g := range system.DataGroups {
@@ -318,7 +323,9 @@ func offlineCore(c systemgroup.Config) *Core {
 	return NewCore(CoreConfig{SystemGroup: c, Requests: routing.Config{Now: func() time.Duration { return 0 }, WallClock: time.Now, RandomSource: rand.Reader}})
 }
 
-func (c *survivingCluster) combineGroups(system *routing.Topology, logs map[consensus.GroupID]*consensus.SurvivingLog, least uint64) error {
+func (c *survivingCluster) combineGroups(
+	system *routing.Topology, logs map[consensus.GroupID]*consensus.SurvivingLog, source counterSource,
+) error {
 	core := offlineCore(systemgroup.Config{})
 	var groups []uint64
 	var states []*lease.State
@@ -337,7 +344,11 @@ func (c *survivingCluster) combineGroups(system *routing.Topology, logs map[cons
 			c.summary.LostGroups = append(c.summary.LostGroups, g.Group)
 		}
 	}
-	all, err := lease.CombineSurvivors(states, least)
+	counter, err := source.restoredCounter(max(greatestCounter(states), greatestFirstCounter(system)), time.Time{})
+	if err != nil {
+		return err
+	}
+	all, err := lease.CombineSurvivors(states, counter)
 	if err != nil {
 		return err
 	}

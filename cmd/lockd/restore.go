@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -32,6 +33,7 @@ type restoreOptions struct {
 const (
 	fromFlag        = "from"
 	fromDataDirFlag = "from-data-dir"
+	lastTokenFlag   = "last-token"
 )
 
 // restoreCommand is lockd restore: it fills an empty data directory from a backup, or from
@@ -42,10 +44,12 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.StringVar(&r.backupPath, fromFlag, "", "the backup, a `file` that lockd cluster backup has written")
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil, "instead of a backup, the data `directory` of a node that has survived the loss of a majority; repeat the flag for each such node")
 	f.DurationVar(&r.GrantPause, "closed-for", 0, "`time` for which no lock is granted, because the last ones may be missing (default: none after a backup, and the longest TTL in use with --"+fromDataDirFlag+")")
-	f.BoolVar(&r.KeepLeases, "keep-leases", false, "let clients continue with their leases after a backup with --closed-for, or "+
-		"if the last entries of a --"+fromDataDirFlag+" may be missing; a holder then does not notice that its last "+
-		"locks are gone")
+	f.BoolVar(&r.KeepLeases, "keep-leases", false, "let clients continue with their leases after a backup with "+
+		"--closed-for, or if the last entries of a --"+fromDataDirFlag+" may be missing; a holder then does not "+
+		"notice that its last locks are gone")
 	f.DurationVar(&r.LeaseKeyGrace, "grace", time.Hour, "`time` for which clients may go on with the leases that they had, once the cluster is served; at least the longest TTL of them")
+	f.Func(lastTokenFlag, "the greatest fencing `token` that any client has seen; needed only if this clock is wrong, "+
+		"or that of an earlier restore or reset was", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true
@@ -61,6 +65,15 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	}
 }
 
+func (r *restoreOptions) setLastToken(text string) error {
+	token, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return errors.New("must be a token: a whole number that is not negative")
+	}
+	r.LastToken = &token
+	return nil
+}
+
 func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.Writer) error {
 	logger, logs := newLogger(r.config, stderr, func() {})
 	defer logs.Close()
@@ -74,11 +87,13 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 		return err
 	}
 	if restored.GrantPause > 0 {
-		fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n", restored.GrantPause)
+		fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
+			restored.GrantPause)
 	} else {
 		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, restore again with --closed-for and their TTL.")
 	}
 	r.printLeaseRules(stdout, restored)
+	printTokenRules(stdout, restored)
 	for _, t := range restored.Tokens {
 		fmt.Fprintf(stdout, "The token %s of %s is valid again, also if it was revoked since. Revoke it with: lockd access revoke %s\n", t.ID, t.Name, t.ID)
 	}
@@ -109,6 +124,20 @@ func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.Res
 	fmt.Fprintf(stdout, "Warning: %d leases stay renewable. A client that took a lock after the backup is not told "+
 		"that it has lost it, so the lock can have two holders. To prevent that, restore again with --closed-for and "+
 		"without --keep-leases.\n", renewable)
+}
+
+// printTokenRules shows the time from which the tokens are derived, because only the operator can tell that a
+// plausible time is wrong.
+func printTokenRules(stdout io.Writer, restored sharding.RestoreSummary) {
+	if restored.AheadOfClockUntil.IsZero() {
+		fmt.Fprintf(stdout, "New fencing tokens are greater than %d, which follows from the time, %s. "+
+			"If that is wrong, correct the clock and restore again.\n",
+			restored.Counter, time.Now().Format(time.RFC3339))
+		return
+	}
+	fmt.Fprintf(stdout, "New fencing tokens are greater than %d. Warning: that is ahead of the clock. "+
+		"Until %s, every further restore needs --%s too.\n",
+		restored.Counter, restored.AheadOfClockUntil.Format(time.RFC3339), lastTokenFlag)
 }
 
 func (r *restoreOptions) checkSource() error {

@@ -167,6 +167,74 @@ func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool
 	}
 }
 
+// S2: tokens grow over restores that follow each other immediately, from backups in any order and from a data
+// directory. Tokens that are ahead of the clock need --last-token.
+func TestTokensGrowOverRestores(t *testing.T) {
+	dir := t.TempDir()
+	path := func(name string) string { return filepath.Join(dir, name) }
+	command := func(args ...string) (int, string) {
+		var out bytes.Buffer
+		return cli.Run(t.Context(), program(), withCommand(args), &out, &out), out.String()
+	}
+	restore := func(name string, flags ...string) (int, string) {
+		args := []string{"restore", "--data-dir", path(name), "--groups=2", "--heartbeat=20ms", "--election=100ms"}
+		return command(append(args, flags...)...)
+	}
+	var last float64
+	serve := func(name string) {
+		t.Helper()
+		node := start(t, io.Discard, "--data-dir", path(name))
+		defer node.stop()
+		if status, out := command("cluster", "backup", path(name+".zip"), "--addr", node.url); status != cli.ExitOK {
+			t.Fatal(out)
+		}
+		var grant map[string]any
+		proc.Eventually(t, time.Minute, "a grant", func() (isGranted bool) {
+			status, answer := node.acquire(t, `{"ttl":"5m"}`)
+			grant = answer
+			return status == http.StatusOK
+		})
+		if grant["token"].(float64) <= last {
+			t.Errorf("%s: token %.0f after %.0f", name, grant["token"], last)
+		}
+		last = grant["token"].(float64)
+		release := map[string]any{"lease": grant["lease"]}
+		proc.PostJSON(node.url, "/v1/namespaces/jobs/locks/nightly/release", release).RequireStatus(t, http.StatusOK)
+	}
+	serve("first")
+	for _, step := range [][]string{
+		{"a", "--from", path("first.zip")},
+		{"b", "--from", path("a.zip")},
+		{"c", "--from", path("a.zip")},
+		{"d", "--from-data-dir", path("b"), "--closed-for=1s"},
+		{"e", "--from", path("first.zip")},
+	} {
+		if status, out := restore(step[0], step[1:]...); status != cli.ExitOK || strings.Contains(out, "ahead") {
+			t.Fatalf("%v: %s", step, out)
+		}
+		serve(step[0])
+	}
+
+	last = 8e15 // granted by a cluster that was restored under a clock in the future
+	status, out := restore("ahead", "--from", path("first.zip"), "--last-token=8000000000000000")
+	if status != cli.ExitOK || !strings.Contains(out, "ahead of the clock") {
+		t.Fatal(out)
+	}
+	serve("ahead")
+	for _, from := range []string{"--from=" + path("ahead.zip"), "--from-data-dir=" + path("ahead")} {
+		if status, out := restore("refused", from); status != cli.ExitFailed || !strings.Contains(out, "--last-token") {
+			t.Errorf("%s: %d, %s", from, status, out)
+		}
+	}
+	if status, out := restore("refused", "--from", path("ahead.zip"), "--last-token=-1"); status != cli.ExitUsage {
+		t.Errorf("a negative token: %d, %s", status, out)
+	}
+	if status, out := restore("refused", "--from", path("ahead.zip"), "--last-token=1"); status != cli.ExitOK {
+		t.Fatalf("after a refusal: %s", out)
+	}
+	serve("refused")
+}
+
 // R26: the disk of the only node has lost the end of the log, and with it the second lock of a lease.
 // The lease must not live on, because its holder would not notice that others get the lock.
 func TestRestoreFromADamagedDirectory(t *testing.T) {
