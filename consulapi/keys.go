@@ -1,7 +1,6 @@
 package consulapi
 
 import (
-	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -171,52 +170,6 @@ func writeQueryHeaders(w http.ResponseWriter, index uint64) {
 	h.Set("X-Consul-Index", strconv.FormatUint(index, 10))
 	h.Set("X-Consul-KnownLeader", "true")
 	h.Set("X-Consul-LastContact", "0")
-}
-
-// The waits of a blocking query are those of Consul.
-const (
-	defaultQueryWait = 5 * time.Minute
-	maxQueryWait     = 10 * time.Minute
-)
-
-// parseBlockingQuery reads index and wait. A wait without an index has no effect.
-func parseBlockingQuery(q url.Values, read *api.LockRead) error {
-	if q.Get("index") == "" || q.Get("index") == "0" {
-		return nil
-	}
-	index, err := strconv.ParseUint(q.Get("index"), 10, 64)
-	if err != nil {
-		return refuseRequest("Invalid index: it must be the X-Consul-Index of an earlier response")
-	}
-	wait, err := time.ParseDuration(cmp.Or(q.Get("wait"), "0"))
-	if err != nil || wait < 0 {
-		return refuseRequest("Invalid wait time: it must be a duration such as 10s")
-	}
-	read.AfterIndex, read.Wait = index-1, min(cmp.Or(wait, defaultQueryWait), maxQueryWait)
-	return nil
-}
-
-// answerTimeout is the time for writing the response of a blocking query.
-const answerTimeout = 30 * time.Second
-
-// readLock reads a lock. A blocking query ends early when the server stops, with the state
-// of that moment: an error would make api.Lock give up its lock.
-func (s *Server) readLock(w http.ResponseWriter, r *http.Request, read api.LockRead) (*leasepb.LockView, error) {
-	if read.Wait == 0 {
-		view, _, err := s.service.ReadLock(r.Context(), read)
-		return view, err
-	}
-	// SetWriteDeadline fails only on a closed connection, which also ends r.Context().
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(read.Wait + answerTimeout))
-	ctx, cancel := context.WithCancel(r.Context())
-	defer cancel()
-	defer context.AfterFunc(s.servingContext, cancel)()
-	view, _, err := s.service.ReadLock(ctx, read)
-	if ctx.Err() != nil && r.Context().Err() == nil {
-		read.AfterIndex, read.Wait = 0, 0
-		view, _, err = s.service.ReadLock(r.Context(), read)
-	}
-	return view, err
 }
 
 // deleteKey replies with true for a key that no session holds: such a key does not exist.

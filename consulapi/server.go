@@ -14,9 +14,11 @@
 //  3. The id of a session is no secret, as in Consul: every reader of a key sees it. It
 //     gives power over the leases of sessions only, and never over a lease that a client
 //     of the REST API has created.
+//  4. A blocking query stays open only while a leader confirms that the key is unchanged,
+//     because api.Lock takes an open query as proof that it holds its lock.
 //
 // A Server handles requests concurrently, each on the goroutine of net/http. It keeps no
-// state between requests, and starts no goroutines.
+// state between requests, and no goroutine outlives its request.
 package consulapi
 
 import (
