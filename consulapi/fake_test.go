@@ -19,7 +19,8 @@ import (
 type fakeService struct {
 	err     error // returned by all methods
 	command *leasepb.Command
-	result  *leasepb.Result // of the command, if not nil
+	result  *leasepb.Result    // of the command, if not nil
+	lease   *leasepb.LeaseView // returned by ReadLease, if not nil
 	view    leasepb.LockView
 	read    api.LockRead
 	readErr error                     // returned by ReadLock
@@ -39,6 +40,9 @@ func (f *fakeService) Keepalive(_ context.Context, ids []lease.ID) []lease.Keepa
 }
 
 func (f *fakeService) ReadLease(_ context.Context, id lease.ID) (*leasepb.LeaseView, error) {
+	if f.lease != nil {
+		return f.lease, f.err
+	}
 	return &leasepb.LeaseView{Lease: id[:], Owner: "worker", TtlMs: 15_000, LockDelayMs: 5000}, f.err
 }
 

@@ -32,6 +32,35 @@ const (
 )
 
 const (
+	// maxLeaseTTL is the longest TTL of any lease. The pause after a lost majority relies on
+	// this bound (R26), so the lease of a session must not exceed it either.
+	maxLeaseTTL = 24 * time.Hour
+	// sessionTTLMetadata is the key in a lease's metadata for the TTL that its session requested.
+	sessionTTLMetadata = "consul_ttl"
+)
+
+// leaseTTL returns the TTL of the lease of a session. Consul expires a session after twice
+// its TTL, and clients such as valkeyrie and Patroni request half of the time that they
+// rely on.
+func leaseTTL(sessionTTL time.Duration) time.Duration { return min(2*sessionTTL, maxLeaseTTL) }
+
+// reportedTTL returns the TTL by which a client schedules the renewals of its session. That
+// is the requested one, unless the lease was created by a release that did not record it,
+// or got another TTL through the REST API.
+func reportedTTL(view *leasepb.LeaseView) time.Duration {
+	for _, pair := range view.Metadata {
+		if pair.Key != sessionTTLMetadata {
+			continue
+		}
+		requested, err := time.ParseDuration(pair.Value)
+		if err == nil && leaseTTL(requested).Milliseconds() == view.TtlMs {
+			return requested
+		}
+	}
+	return time.Duration(view.TtlMs) * time.Millisecond
+}
+
+const (
 	maxSessionBodyBytes = 64 << 10
 	maxOwnerBytes       = 256 // as in the REST API
 )
@@ -78,7 +107,12 @@ func (req *sessionRequest) newLease() (*leasepb.NewLease, error) {
 	case req.Behavior != "" && req.Behavior != "release" && req.Behavior != "delete":
 		return nil, refuseRequest("Invalid Behavior setting '%s': must be release or delete", req.Behavior)
 	}
-	return &leasepb.NewLease{Owner: ownerName(req.Name), TtlMs: ttl.Milliseconds(), LockDelayMs: time.Duration(req.LockDelay).Milliseconds()}, nil
+	return &leasepb.NewLease{
+		Owner:       ownerName(req.Name),
+		TtlMs:       leaseTTL(ttl).Milliseconds(),
+		LockDelayMs: time.Duration(req.LockDelay).Milliseconds(),
+		Metadata:    []*leasepb.MetadataPair{{Key: sessionTTLMetadata, Value: ttl.String()}},
+	}, nil
 }
 
 // ownerName returns the name of a session as the owner of its lease. The command consul
@@ -217,7 +251,7 @@ func (s *Server) readSession(r *http.Request, session string) (*sessionEntry, er
 	}
 	return &sessionEntry{
 		ID: session, Name: view.Owner, Node: s.cfg.NodeName,
-		LockDelay: time.Duration(view.LockDelayMs) * time.Millisecond, TTL: (time.Duration(view.TtlMs) * time.Millisecond).String(),
+		LockDelay: time.Duration(view.LockDelayMs) * time.Millisecond, TTL: reportedTTL(view).String(),
 		Behavior: "delete", // a key without a session does not exist
 		// Some programs expect lists here, and not null.
 		NodeChecks: []string{}, ServiceChecks: []string{},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"lockd/lease"
+	"lockd/lease/leasepb"
 )
 
 func TestCreateSession(t *testing.T) {
@@ -18,8 +19,8 @@ func TestCreateSession(t *testing.T) {
 	}{
 		"":                                       {"", 24 * time.Hour, 15 * time.Second},
 		"null":                                   {"", 24 * time.Hour, 15 * time.Second},
-		`{"Name":"Consul API Lock","TTL":"15s"}`: {"Consul API Lock", 15 * time.Second, 15 * time.Second},
-		`{"name":"a","ttl":"10s","lockdelay":"5000ms","Behavior":"release"}`:         {"a", 10 * time.Second, 5 * time.Second},
+		`{"Name":"Consul API Lock","TTL":"15s"}`: {"Consul API Lock", 30 * time.Second, 15 * time.Second},
+		`{"name":"a","ttl":"10s","lockdelay":"5000ms","Behavior":"release"}`:         {"a", 20 * time.Second, 5 * time.Second},
 		`{"LockDelay":5,"Behavior":"delete","NodeChecks":["serfHealth"],"Node":"x"}`: {"", 24 * time.Hour, 5 * time.Second},
 		`{"LockDelay":2000000000,"TTL":"0s"}`:                                        {"", 24 * time.Hour, 2 * time.Second},
 		`{"LockDelay":"0s"}`:                                                         {"", 24 * time.Hour, 0},
@@ -44,6 +45,45 @@ func TestCreateSession(t *testing.T) {
 			t.Errorf("%s: the session %s is not that of the lease %v", body, created.ID, got)
 		}
 	}
+}
+
+// requireReportedTTL checks the TTL that a renewal and a read of the test's session report.
+func requireReportedTTL(t *testing.T, view *leasepb.LeaseView, want string) {
+	t.Helper()
+	for _, request := range []string{"PUT /v1/session/renew/", "GET /v1/session/info/"} {
+		text := readBody(t, send(t, newTestServer(&fakeService{lease: view}), request+testSession, ""))
+		if !strings.Contains(text, `"TTL":"`+want+`"`) {
+			t.Errorf("%s for the lease %v: %s, want the TTL %s", request, view, text, want)
+		}
+	}
+}
+
+func TestSessionLastsTwiceTheTTLThatItReports(t *testing.T) {
+	for _, tt := range []struct {
+		requested, reported string
+		lasts               time.Duration
+	}{
+		{"10s", "10s", 20 * time.Second},
+		{"10.0019s", "10.0019s", 20003 * time.Millisecond},
+		{"12h", "12h0m0s", 24 * time.Hour},
+		{"13h", "13h0m0s", 24 * time.Hour},
+		{"24h", "24h0m0s", 24 * time.Hour},
+		{"", "24h0m0s", 24 * time.Hour},
+	} {
+		f := new(fakeService)
+		send(t, newTestServer(f), "PUT /v1/session/create", `{"TTL":"`+tt.requested+`"}`)
+		created := f.command.GetCreateLease().GetNew()
+		if created.GetTtlMs() != tt.lasts.Milliseconds() {
+			t.Fatalf("TTL %q: created %v, want a lease of %v", tt.requested, created, tt.lasts)
+		}
+		requireReportedTTL(t, &leasepb.LeaseView{TtlMs: created.TtlMs, Metadata: created.Metadata}, tt.reported)
+	}
+}
+
+func TestOtherSessionsReportTheTTLOfTheirLease(t *testing.T) {
+	requested := []*leasepb.MetadataPair{{Key: "consul_ttl", Value: "1m0s"}}
+	requireReportedTTL(t, &leasepb.LeaseView{TtlMs: 30_000}, "30s")                   // created by an earlier release
+	requireReportedTTL(t, &leasepb.LeaseView{TtlMs: 5000, Metadata: requested}, "5s") // changed in the REST API
 }
 
 func TestCreateSessionRefuses(t *testing.T) {
@@ -81,7 +121,7 @@ func FuzzCreateSession(f *testing.F) {
 		if created == nil {
 			return
 		}
-		if created.TtlMs < 10_000 || created.TtlMs > 86_400_000 || created.LockDelayMs < 0 || created.LockDelayMs > 60_000 {
+		if created.TtlMs < 20_000 || created.TtlMs > 86_400_000 || created.LockDelayMs < 0 || created.LockDelayMs > 60_000 {
 			t.Errorf("out of bounds: %v", created)
 		}
 		if len(created.Owner) > 256 || !isPlainText(created.Owner) {
