@@ -2,6 +2,7 @@ package consulapi
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
@@ -207,12 +208,28 @@ func sessionError(session string, err error) error {
 
 // destroySession also succeeds if the session has already ended.
 func (s *Server) destroySession(w http.ResponseWriter, r *http.Request, session string) error {
-	id := s.sessionLease(r, session)
-	_, err := s.execute(r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}})
+	err := s.endSessionLease(r, s.sessionLease(r, session))
 	if err != nil && !errors.Is(err, lease.ErrLeaseNotFound) {
 		return err
 	}
 	return replyJSON(w, true)
+}
+
+// endSessionLease ends a lease, and keeps the locks that it still holds taken for its
+// lock-delay. Destroying a session is how an operator takes a lock away in Consul, so the
+// holder may still be working. Like execute, it continues if the client disconnects.
+func (s *Server) endSessionLease(r *http.Request, id lease.ID) error {
+	// The lock-delay of a lease never changes, so the read cannot be outdated.
+	view, err := s.service.ReadLease(context.WithoutCancel(r.Context()), id)
+	if err != nil {
+		return err
+	}
+	end := &leasepb.EndLease{Lease: id[:]}
+	if view.LockDelayMs > 0 {
+		end.Forced, end.Reason, end.LockDelayMs = true, "session destroyed", &view.LockDelayMs
+	}
+	_, err = s.execute(r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: end}})
+	return err
 }
 
 // getSession replies with an empty list if the session has ended.

@@ -86,6 +86,25 @@ func TestOtherSessionsReportTheTTLOfTheirLease(t *testing.T) {
 	requireReportedTTL(t, &leasepb.LeaseView{TtlMs: 5000, Metadata: requested}, "5s") // changed in the REST API
 }
 
+func TestDestroyAppliesTheLockDelay(t *testing.T) {
+	for _, delay := range []int64{0, 1, 15_000, 60_000} {
+		f := &fakeService{lease: &leasepb.LeaseView{TtlMs: 30_000, LockDelayMs: delay}}
+		send(t, newTestServer(f), "PUT /v1/session/destroy/"+testSession, "")
+		// Only a forced end has a lock-delay.
+		if end := f.command.GetEndLease(); end == nil || end.Forced != (delay > 0) || end.GetLockDelayMs() != delay {
+			t.Errorf("lock-delay of %d ms: %v", delay, f.command)
+		}
+	}
+}
+
+func TestDestroyEndsNoLeaseWhoseLockDelayIsUnknown(t *testing.T) {
+	f := &fakeService{err: lease.ErrUnavailable}
+	response := send(t, newTestServer(f), "PUT /v1/session/destroy/"+testSession, "")
+	if response.StatusCode != http.StatusInternalServerError || f.command != nil {
+		t.Errorf("%s after the command %v", response.Status, f.command)
+	}
+}
+
 func TestCreateSessionRefuses(t *testing.T) {
 	for body, want := range map[string]struct {
 		status int
