@@ -208,6 +208,10 @@ func isValidLockRef(lock *leasepb.LockRef) bool {
 // and uses the addition only when the whole cluster has the new format.
 const Format = 6
 
+// PromiseFormat is the first format in which the log counts down what was promised under a longer TTL,
+// and in which the lock-delay of a forced release covers that promise.
+const PromiseFormat = 6
+
 // OldestFormat is the format of the oldest cluster that this version can join, that of lockd
 // v0.2.0.
 const OldestFormat = 4

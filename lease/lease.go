@@ -144,6 +144,32 @@ func (l *lease) expiryTimer() TimerChange {
 	}
 }
 
+// HasPromise reports whether the holder of a lease may rely on it for longer than its TTL, because the TTL was shortened.
+func (s *State) HasPromise(id ID) bool {
+	l := s.liveLease(id)
+	return l != nil && l.promisedMillis > 0
+}
+
+// lowerPromise records that at most remainingMillis are left of what the holder was promised under a longer TTL.
+func (l *lease) lowerPromise(remainingMillis int64) {
+	l.promisedMillis = min(l.promisedMillis, remainingMillis)
+	if l.promisedMillis <= l.ttlMillis {
+		l.promisedMillis = 0
+	}
+}
+
+// forcedDelay returns the lock-delay after a lock is taken from l by force with a delay of requestedMillis.
+//
+// An operator who requests the TTL or more wants the lock closed until the holder must have stopped. After its TTL
+// was shortened, the holder may rely on the lock for longer than the TTL that the operator sees, so the delay is
+// extended (R14). A delay below the TTL is a deliberate choice not to wait for the holder.
+func (s *State) forcedDelay(l *lease, requestedMillis int64) int64 {
+	if s.format < PromiseFormat || requestedMillis < l.ttlMillis {
+		return requestedMillis
+	}
+	return max(requestedMillis, l.promisedMillis)
+}
+
 func (l *lease) transactionID(number uint64) TransactionID {
 	return TransactionID{HomeHash: l.id.HomeHash(), Number: number}
 }

@@ -32,7 +32,7 @@ func (cmd endLease) apply(s *State) *leasepb.Result {
 	if cmd.Forced {
 		how = endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: max(l.ttlMillis, l.promisedMillis)}
 		if cmd.LockDelayMs != nil {
-			how.lockDelayMillis = *cmd.LockDelayMs
+			how.lockDelayMillis = s.forcedDelay(l, *cmd.LockDelayMs)
 		}
 	}
 	if gone := s.endLease(s.mutableLease(l), how); gone {

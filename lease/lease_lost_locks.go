@@ -41,7 +41,8 @@ func (s *State) forgetLostLock(l *lease, lock lockName, token uint64) {
 }
 
 // noteLostLocks records locks that another group is about to take from leases with
-// their home here. A holder that stops a moment too early does no harm.
+// their home here. A holder that stops a moment too early does no harm. The result has the
+// lock-delay that covers what these leases were promised, which only their home group knows.
 type noteLostLocks struct{ *leasepb.NoteLostLocks }
 
 func (cmd noteLostLocks) validate() string {
@@ -58,12 +59,14 @@ func (cmd noteLostLocks) ownership(s *State) ownership {
 }
 
 func (cmd noteLostLocks) apply(s *State) *leasepb.Result {
+	result := &leasepb.Result{}
 	for _, n := range cmd.GetLocks() {
 		if l := s.liveLease(IDFromBytes(n.Lease)); l != nil && !l.isRemote {
 			s.noteLostLock(s.mutableLease(l), lostLock{lock: lockNameOf(n.Lock), token: n.Token, reason: n.Reason})
+			result.LockDelayMs = max(result.LockDelayMs, s.forcedDelay(l, cmd.LockDelayMs))
 		}
 	}
-	return &leasepb.Result{}
+	return result
 }
 
 // HasLostLocks reports whether any lease has lost locks. It takes no time.

@@ -274,10 +274,11 @@ func (cmd forceRelease) apply(s *State) *leasepb.Result {
 	if more && last == 0 {
 		last = holders.lastEntry().token
 	}
-	how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
 	for _, p := range s.scratch.releasedEntries {
 		l := s.mustMutableLease(p.lease)
-		if !l.isRemote {
+		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
+		if !l.isRemote { // otherwise its home group has extended the delay of the command
+			how.lockDelayMillis = s.forcedDelay(l, how.lockDelayMillis)
 			s.noteLostLock(l, lostLock{lock: p.lock, token: p.token, reason: cmd.Reason})
 		}
 		s.removeHolder(l, p, how)

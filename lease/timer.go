@@ -95,6 +95,11 @@ func (cmd checkpointTimers) validate() string {
 			return "malformed checkpoint of a lease"
 		}
 	}
+	for _, c := range cmd.GetPromises() {
+		if !isValidLeaseID(c.GetLease()) || !isValidDelay(c.RemainingMs) {
+			return "malformed checkpoint of a promise"
+		}
+	}
 	for _, c := range cmd.GetLockDelays() {
 		if !isValidLockRef(c.GetLockDelay().GetLock()) || !isValidDelay(c.RemainingMs) {
 			return "malformed checkpoint of a lock-delay"
@@ -110,6 +115,12 @@ func (cmd checkpointTimers) apply(s *State) *leasepb.Result {
 		id := IDFromBytes(c.Lease)
 		if l := s.liveLease(id); l != nil && l.ttlStarted && s.OwnsHash(id.HomeHash()) { // R1
 			s.mutableLease(l).remainingMillis = c.RemainingMs
+		}
+	}
+	for _, c := range cmd.GetPromises() {
+		id := IDFromBytes(c.Lease)
+		if l := s.liveLease(id); l != nil && s.OwnsHash(id.HomeHash()) { // R1
+			s.mutableLease(l).lowerPromise(c.RemainingMs)
 		}
 	}
 	for _, c := range cmd.GetLockDelays() {

@@ -2978,6 +2978,7 @@ func (x *ChangeLease) GetPromisedMs() int64 {
 type NoteLostLocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Locks         []*LostLock            `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
+	LockDelayMs   int64                  `protobuf:"varint,2,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"` // of the forced release; it changes only the result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3017,6 +3018,13 @@ func (x *NoteLostLocks) GetLocks() []*LostLock {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *NoteLostLocks) GetLockDelayMs() int64 {
+	if x != nil {
+		return x.LockDelayMs
+	}
+	return 0
 }
 
 type LostLock struct {
@@ -3323,6 +3331,7 @@ type CheckpointTimers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leases        []*LeaseCheckpoint     `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
 	LockDelays    []*LockDelayCheckpoint `protobuf:"bytes,2,rep,name=lock_delays,json=lockDelays,proto3" json:"lock_delays,omitempty"`
+	Promises      []*PromiseCheckpoint   `protobuf:"bytes,3,rep,name=promises,proto3" json:"promises,omitempty"` // since format 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3371,6 +3380,66 @@ func (x *CheckpointTimers) GetLockDelays() []*LockDelayCheckpoint {
 	return nil
 }
 
+func (x *CheckpointTimers) GetPromises() []*PromiseCheckpoint {
+	if x != nil {
+		return x.Promises
+	}
+	return nil
+}
+
+// PromiseCheckpoint lowers the promised_ms of a lease's last ChangeLease to what is left of it.
+type PromiseCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	RemainingMs   int64                  `protobuf:"varint,2,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromiseCheckpoint) Reset() {
+	*x = PromiseCheckpoint{}
+	mi := &file_lease_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromiseCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromiseCheckpoint) ProtoMessage() {}
+
+func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
+func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *PromiseCheckpoint) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *PromiseCheckpoint) GetRemainingMs() int64 {
+	if x != nil {
+		return x.RemainingMs
+	}
+	return 0
+}
+
 type LeaseCheckpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -3381,7 +3450,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3462,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3475,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -3433,7 +3502,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3445,7 +3514,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3458,7 +3527,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -3485,7 +3554,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3566,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3579,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -3531,7 +3600,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3612,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3625,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -3590,7 +3659,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3671,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3684,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -3631,7 +3700,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3712,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3725,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -3683,7 +3752,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +3764,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3708,7 +3777,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -3735,7 +3804,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3747,7 +3816,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3760,7 +3829,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Import) GetMove() *Move {
@@ -3810,7 +3879,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3891,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3904,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -3869,7 +3938,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +3950,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +3963,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -3914,7 +3983,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +3995,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4008,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -3959,7 +4028,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4040,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4053,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4033,13 +4102,15 @@ type Result struct {
 	// the command continues with noted_token.
 	UnnotedLosses []*LostLock `protobuf:"bytes,29,rep,name=unnoted_losses,json=unnotedLosses,proto3" json:"unnoted_losses,omitempty"`
 	NotedToken    uint64      `protobuf:"varint,30,opt,name=noted_token,json=notedToken,proto3" json:"noted_token,omitempty"`
+	// NoteLostLocks: the lock-delay with which the forced release must continue (R14).
+	LockDelayMs   int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4051,7 +4122,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4064,7 +4135,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Result) GetCode() Code {
@@ -4263,6 +4334,13 @@ func (x *Result) GetNotedToken() uint64 {
 	return 0
 }
 
+func (x *Result) GetLockDelayMs() int64 {
+	if x != nil {
+		return x.LockDelayMs
+	}
+	return 0
+}
+
 // Grant describes a holder that was added or removed.
 type Grant struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4280,7 +4358,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4292,7 +4370,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4305,7 +4383,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -4381,7 +4459,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4393,7 +4471,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4406,7 +4484,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -4487,7 +4565,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4499,7 +4577,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4512,7 +4590,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -4589,7 +4667,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4601,7 +4679,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4614,7 +4692,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -4758,7 +4836,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4770,7 +4848,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,7 +4861,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -4904,7 +4982,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4916,7 +4994,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4929,7 +5007,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5203,9 +5281,10 @@ const file_lease_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\x1f\n" +
 	"\vpromised_ms\x18\x03 \x01(\x03R\n" +
-	"promisedMs\"?\n" +
+	"promisedMs\"c\n" +
 	"\rNoteLostLocks\x12.\n" +
-	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LostLockR\x05locks\"{\n" +
+	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LostLockR\x05locks\x12\"\n" +
+	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"{\n" +
 	"\bLostLock\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12+\n" +
 	"\x04lock\x18\x02 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
@@ -5227,11 +5306,15 @@ const file_lease_proto_rawDesc = "" +
 	"\x05locks\x18\x01 \x03(\v2\x1c.lockd.lease.v1.LockDelayRefR\x05locks\"Q\n" +
 	"\fLockDelayRef\x12+\n" +
 	"\x04lock\x18\x01 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x91\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xd0\x01\n" +
 	"\x10CheckpointTimers\x127\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1f.lockd.lease.v1.LeaseCheckpointR\x06leases\x12D\n" +
 	"\vlock_delays\x18\x02 \x03(\v2#.lockd.lease.v1.LockDelayCheckpointR\n" +
-	"lockDelays\"J\n" +
+	"lockDelays\x12=\n" +
+	"\bpromises\x18\x03 \x03(\v2!.lockd.lease.v1.PromiseCheckpointR\bpromises\"L\n" +
+	"\x11PromiseCheckpoint\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12!\n" +
+	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs\"J\n" +
 	"\x0fLeaseCheckpoint\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12!\n" +
 	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs\"u\n" +
@@ -5270,7 +5353,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xb9\b\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xdd\b\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -5305,7 +5388,8 @@ const file_lease_proto_rawDesc = "" +
 	"\brepeated\x18\x1c \x01(\bR\brepeated\x12?\n" +
 	"\x0eunnoted_losses\x18\x1d \x03(\v2\x18.lockd.lease.v1.LostLockR\runnotedLosses\x12\x1f\n" +
 	"\vnoted_token\x18\x1e \x01(\x04R\n" +
-	"notedToken\"\xdd\x01\n" +
+	"notedToken\x12\"\n" +
+	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\"\xdd\x01\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -5446,7 +5530,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(Verdict)(0),                  // 1: lockd.lease.v1.Verdict
@@ -5491,25 +5575,26 @@ var file_lease_proto_goTypes = []any{
 	(*EndLockDelay)(nil),          // 40: lockd.lease.v1.EndLockDelay
 	(*LockDelayRef)(nil),          // 41: lockd.lease.v1.LockDelayRef
 	(*CheckpointTimers)(nil),      // 42: lockd.lease.v1.CheckpointTimers
-	(*LeaseCheckpoint)(nil),       // 43: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 44: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 45: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 46: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 47: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 48: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 49: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 50: lockd.lease.v1.Import
-	(*Activate)(nil),              // 51: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 52: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 53: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 54: lockd.lease.v1.Discard
-	(*Result)(nil),                // 55: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 56: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 57: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 58: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 59: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 60: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 61: lockd.lease.v1.Event
+	(*PromiseCheckpoint)(nil),     // 43: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 44: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 45: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 46: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 47: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 48: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 49: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 50: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 51: lockd.lease.v1.Import
+	(*Activate)(nil),              // 52: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 53: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 54: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 55: lockd.lease.v1.Discard
+	(*Result)(nil),                // 56: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 57: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 58: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 59: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 60: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 61: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 62: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	8,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -5524,7 +5609,7 @@ var file_lease_proto_depIdxs = []int32{
 	38, // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
 	39, // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
 	40, // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	45, // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	46, // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
 	21, // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
 	23, // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
 	24, // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
@@ -5532,13 +5617,13 @@ var file_lease_proto_depIdxs = []int32{
 	27, // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
 	28, // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
 	30, // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	49, // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	50, // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	51, // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	52, // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	53, // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	54, // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	47, // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	50, // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	51, // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	52, // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	53, // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	54, // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	55, // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	48, // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
 	35, // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
 	36, // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	12, // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
@@ -5566,7 +5651,7 @@ var file_lease_proto_depIdxs = []int32{
 	16, // 51: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
 	26, // 52: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
 	29, // 53: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	56, // 54: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	57, // 54: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
 	31, // 55: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
 	31, // 56: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
 	6,  // 57: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
@@ -5577,44 +5662,45 @@ var file_lease_proto_depIdxs = []int32{
 	6,  // 62: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
 	41, // 63: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
 	6,  // 64: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	43, // 65: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	44, // 66: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	41, // 67: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	46, // 68: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	10, // 69: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	48, // 70: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	48, // 71: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	48, // 72: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	48, // 73: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	48, // 74: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	48, // 75: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	3,  // 76: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	56, // 77: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	56, // 78: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	6,  // 79: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	6,  // 80: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	16, // 81: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	20, // 82: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	59, // 83: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	37, // 84: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	0,  // 85: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,  // 86: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 87: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 88: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 89: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 90: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	57, // 91: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	58, // 92: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	5,  // 93: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	56, // 94: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	56, // 95: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	4,  // 96: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,  // 97: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	98, // [98:98] is the sub-list for method output_type
-	98, // [98:98] is the sub-list for method input_type
-	98, // [98:98] is the sub-list for extension type_name
-	98, // [98:98] is the sub-list for extension extendee
-	0,  // [0:98] is the sub-list for field type_name
+	44, // 65: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	45, // 66: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	43, // 67: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	41, // 68: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	47, // 69: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	10, // 70: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	49, // 71: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	49, // 72: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	49, // 73: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	49, // 74: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	49, // 75: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	49, // 76: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	3,  // 77: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	57, // 78: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	57, // 79: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	6,  // 80: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	6,  // 81: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	16, // 82: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	20, // 83: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	60, // 84: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	37, // 85: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	0,  // 86: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,  // 87: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	5,  // 88: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,  // 89: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	5,  // 90: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,  // 91: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	58, // 92: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	59, // 93: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	5,  // 94: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	57, // 95: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	57, // 96: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	4,  // 97: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,  // 98: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	99, // [99:99] is the sub-list for method output_type
+	99, // [99:99] is the sub-list for method input_type
+	99, // [99:99] is the sub-list for extension type_name
+	99, // [99:99] is the sub-list for extension extendee
+	0,  // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -5655,15 +5741,15 @@ func file_lease_proto_init() {
 	}
 	file_lease_proto_msgTypes[29].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[33].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[52].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[55].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[53].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[56].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   57,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

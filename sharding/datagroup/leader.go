@@ -197,9 +197,6 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	case tm.heapIndex == firingIndex: // R6
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
-	if tm.promisedUntil > 0 && now >= tm.promisedUntil && !tm.isTTLChanging {
-		l.proposeTTL(tm, tm.fullDuration, 0, func(error) {}) // a later keepalive tries again
-	}
 	o := &shardpb.Renewal{TtlMs: tm.fullDuration.Milliseconds(), ExpiresInMs: l.timers.leaseTimers.remainingTime(now, tm).Milliseconds()}
 	if l.shard.State.HasLostLocks() {
 		lost, count := l.shard.State.LostLocks(id)

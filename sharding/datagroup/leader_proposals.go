@@ -38,7 +38,7 @@ const (
 // openEntries counts the entries that a leader has proposed and not yet applied.
 type openEntries struct {
 	expires, cancels, lockDelayEnds, forgets int
-	checkpoints, ttlChanges                  int
+	checkpoints, promises, ttlChanges        int
 	proceeds                                 int // at most one, so that commands of clients are applied in between
 }
 
@@ -57,6 +57,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.endLockDelays()
 	l.forgetKeys()
 	l.checkpoints.proposeCheckpoints()
+	l.checkpointPromises()
 	l.participant.resolveDueIntents()
 	l.answerWoken()
 	l.runDueTasks()
@@ -241,10 +242,14 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 			rest.Abandon()
 		}
 	}
-	l.noteLosses(part.UnnotedLosses, func(err error) {
+	force := again.GetForceRelease()
+	l.noteLosses(part.UnnotedLosses, force.GetLockDelayMs(), func(delayMillis int64, err error) {
 		if err != nil || d.IsSettled {
 			d.Settle(nil, err)
 			return
+		}
+		if delayMillis > force.GetLockDelayMs() {
+			force.LockDelayMs = &delayMillis
 		}
 		l.proposals = append(l.proposals, consensus.Proposal{Data: shardpb.MustMarshal(again), RequiredTerm: l.term, Done: rest.Applied})
 	})
@@ -256,15 +261,16 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 const maxNotedLosses = 400
 
 // noteLosses tells the home groups of leases which locks are about to be taken from them,
-// and calls done when all of them know it (R24), or with an error.
-func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, done func(error)) {
+// and calls done when all of them know it (R24), or with an error. done gets the requested lock-delay,
+// extended to cover what the leases were promised (R14).
+func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, requestedMillis int64, done func(delayMillis int64, err error)) {
 	byHome := make(map[uint64][]*leasepb.LostLock)
 	for _, lost := range losses {
 		home := lease.IDFromBytes(lost.Lease).HomeHash()
 		byHome[home] = append(byHome[home], lost)
 	}
 	if len(byHome) == 0 {
-		done(nil)
+		done(requestedMillis, nil)
 		return
 	}
 	var parts [][]*leasepb.LostLock
@@ -272,13 +278,17 @@ func (l *shardLeader) noteLosses(losses []*leasepb.LostLock, done func(error)) {
 		parts = slices.AppendSeq(parts, slices.Chunk(byHome[home], maxNotedLosses))
 	}
 	var failed error
-	open := len(parts)
+	open, delayMillis := len(parts), requestedMillis
 	for _, locks := range parts {
-		note := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_NoteLostLocks{NoteLostLocks: &leasepb.NoteLostLocks{Locks: locks}}}
-		sendMessage(l, lease.IDFromBytes(locks[0].Lease).HomeHash(), routing.Message{Command: note}, participantTimeout, func(_ time.Duration, _ *leasepb.Result, err error) {
-			failed = cmp.Or(failed, err)
+		note := &leasepb.Command{
+			AtUnixMs: l.shard.requests.WallClock().UnixMilli(),
+			Op:       &leasepb.Command_NoteLostLocks{NoteLostLocks: &leasepb.NoteLostLocks{Locks: locks, LockDelayMs: requestedMillis}},
+		}
+		home := lease.IDFromBytes(locks[0].Lease).HomeHash()
+		sendMessage(l, home, routing.Message{Command: note}, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
+			failed, delayMillis = cmp.Or(failed, err), max(delayMillis, r.GetLockDelayMs())
 			if open--; open == 0 {
-				done(failed)
+				done(delayMillis, failed)
 			}
 		})
 	}
@@ -392,6 +402,9 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	}
 	if l.openEntries.forgets < maxForgets {
 		at = consensus.EarlierTime(at, l.timers.keyTimers.firstCheckAt())
+	}
+	if l.mayCheckpointPromises() {
+		at = consensus.EarlierTime(at, l.timers.promiseTimers.firstCheckAt())
 	}
 	if at != 0 {
 		at = max(at, l.now+wakeGranularity)

@@ -1,7 +1,6 @@
 package datagroup
 
 import (
-	"cmp"
 	"container/heap"
 	"iter"
 	"time"
@@ -35,6 +34,8 @@ type leaderTimers struct {
 	waitTimers      timerHeap[lease.AttemptID]
 	lockDelayTimers timerHeap[lockDelayID]
 	keyTimers       timerHeap[idempotencyKey]
+	// promiseTimers fire when the promise of a lease is due for a checkpoint (leader_promises.go).
+	promiseTimers timerHeap[lease.ID]
 }
 
 // idempotencyKey identifies a stored idempotency key, as a ForgetKeys command does.
@@ -61,6 +62,7 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 		switch id := c.ID; id.Kind {
 		case lease.TimerLease:
 			t.leaseTimers.appendTimer(now, id.Lease, c)
+			t.trackPromise(now, c)
 		case lease.TimerWait:
 			t.waitTimers.appendTimer(now, timerAttemptID(id), c)
 		case lease.TimerLockDelay:
@@ -80,6 +82,7 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 func (t *leaderTimers) applyChange(now time.Duration, c lease.TimerChange) {
 	switch id := c.ID; id.Kind {
 	case lease.TimerLease:
+		t.trackPromise(now, c)
 		switch tm := t.leaseTimers.timersByID[id.Lease]; {
 		case tm == nil || c.Stop:
 		case tm.heapIndex == firingIndex:
@@ -124,8 +127,8 @@ type leaderTimer[K comparable] struct {
 	lastKeepaliveAt time.Duration
 	heapIndex       int // in the heap, or firingIndex
 	// promisedUntil is set for a lease with a shorter TTL than before: the end of what earlier
-	// answers have promised. isTTLChanging: an entry with another TTL, or without the promise,
-	// is proposed. The timer is made anew when the entry is applied.
+	// answers have promised. isTTLChanging: an entry with another TTL is proposed. The timer
+	// is made anew when the entry is applied.
 	promisedUntil time.Duration
 	isTTLChanging bool
 	// checkpointedAt is when the timer started, or when its last checkpoint was proposed.
@@ -178,7 +181,13 @@ func (t *timerHeap[K]) appendTimer(now time.Duration, id K, c lease.TimerChange)
 
 // setDuration makes a timer end at the time that a change names.
 func (tm *leaderTimer[K]) setDuration(now time.Duration, c lease.TimerChange) {
-	tm.fullDuration, tm.expiresAt, tm.promisedUntil = c.Duration, now+cmp.Or(c.Remaining, max(c.Duration, c.Promised)), 0
+	left := max(c.Duration, c.Promised)
+	if c.Remaining > 0 {
+		// Each of the two bounds what clients were told, and the promise may be the newer one. With
+		// the greater one, this leader would promise more than the log keeps after the next renewal.
+		left = min(left, c.Remaining)
+	}
+	tm.fullDuration, tm.expiresAt, tm.promisedUntil = c.Duration, now+left, 0
 	if c.Promised > 0 {
 		tm.promisedUntil = tm.expiresAt
 	}
