@@ -249,6 +249,9 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	}
 }
 
+// Address returns the IP address of a host.
+func (n *Network) Address(host string) string { return n.hosts[host].address.String() }
+
 // SetLink sets the conditions from one host to another.
 func (n *Network) SetLink(from, to string, l LinkConditions) {
 	n.mu.Lock()

@@ -47,8 +47,14 @@ var buildOnce = sync.OnceValues(func() (output []byte, err error) {
 	// The system writes the new binaries to the disk much later, and would delay the fsyncs of
 	// the nodes then.
 	defer syscall.Sync()
+	root, err := repositoryRoot()
+	if err != nil {
+		return nil, err
+	}
 	// The go command keeps the binaries that it runs, but links those of go build each time.
-	return exec.Command("go", "run", "-exec", "cp", "lockd/cmd/lockd", filepath.Join(buildDir, "lockd")).CombinedOutput()
+	build := exec.Command("go", "run", "-exec", "cp", "lockd/cmd/lockd", filepath.Join(buildDir, "lockd"))
+	build.Dir = root
+	return build.CombinedOutput()
 })
 
 // BuildBinary builds lockd once per test process and returns its path. TestMain removes
