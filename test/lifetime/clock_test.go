@@ -1,0 +1,58 @@
+package lifetime
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+var epoch = time.Now()
+
+// now reads the only clock of a history, the monotonic clock of the test process. Clients in other
+// processes are queried from here, and report no times of their own.
+func now() time.Duration { return time.Since(epoch) }
+
+// sleep waits for a time, and returns false if ctx was cancelled first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+const (
+	stallLength   = 500 * time.Millisecond
+	stallRecovery = time.Second
+)
+
+// A stallDetector notices when the test process was not scheduled for a while.
+//
+// Consul's client and lockd run report a loss by closing a channel or by sending a signal, some
+// seconds before others can get the lock. After a stall, a check could overtake that report. lockd
+// promises nothing to a machine that stands still, so checks do not count until it has caught up.
+type stallDetector struct {
+	mu        sync.Mutex
+	lastTick  time.Duration
+	trustFrom time.Duration
+}
+
+func (d *stallDetector) run(ctx context.Context) {
+	for sleep(ctx, stallLength/10) {
+		d.mu.Lock()
+		tick := now()
+		if tick-d.lastTick > stallLength {
+			d.trustFrom = tick + stallRecovery
+		}
+		d.lastTick = tick
+		d.mu.Unlock()
+	}
+}
+
+// trusts reports whether a check that began at a time counts.
+func (d *stallDetector) trusts(at time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return at >= d.trustFrom && at-d.lastTick <= stallLength
+}

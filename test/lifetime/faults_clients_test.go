@@ -1,0 +1,152 @@
+package lifetime
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"syscall"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+// temptation is how long a holder keeps a lock that a fault may have freed. Ordinary users ask for
+// each lock several times a second.
+const temptation = time.Second
+
+// pauseNginx cuts three holders off until others have their locks.
+func pauseNginx(w *world) {
+	r := route{"paused", w.nginx.addrs}
+	for i, u := range []user{w.goUser(r), w.pythonUser(r, false), w.runUser(r)} {
+		defer w.hold(u, w.locks[1+i]).release()
+	}
+	w.signalNginx(syscall.SIGSTOP)
+	defer w.signalNginx(syscall.SIGCONT)
+	w.awaitGrants(w.locks[1:]...)
+}
+
+func (w *world) signalNginx(s syscall.Signal) {
+	if err := w.nginxProcess.Signal(s); err != nil {
+		w.t.Errorf("signal nginx: %v", err)
+	}
+}
+
+// isolateConsulHolder cuts off the node of an api.Lock, which ignores failed renewals, until the holder
+// is notified or another client has the lock.
+func isolateConsulHolder(w *world) {
+	n := w.cluster.leaderOf(consulLock)
+	if w.rng.IntN(2) == 0 {
+		n = pick(w.rng, w.cluster.OtherNodes(n))
+	}
+	h := w.hold(w.consulUser(route{"isolated", []string{w.cluster.addr(n.Name, consulPort)}}), consulLock)
+	defer h.release()
+	w.cluster.isolate(n)
+	defer w.cluster.network.HealLinks()
+	since := now()
+	w.await("the holder gives up, or has a successor", func() bool {
+		return h.isDoubted() || w.history.hasGrant(consulLock, since)
+	})
+}
+
+// reusePythonLock enters one Lock object from a second thread, and again after its release. Each
+// attempt may fail, but one that succeeds is a grant like any other.
+func reusePythonLock(w *world) {
+	r, locks := route{"reused", w.nginx.addrs}, []string{pick(w.rng, w.locks)}
+	enterAgain := func() {
+		if h, ok := w.tryHold(w.pythonUser(r, true), locks); ok {
+			time.Sleep(5 * checkInterval)
+			h.release()
+		}
+	}
+	first := w.hold(w.pythonUser(r, false), locks...)
+	timer := time.AfterFunc(temptation, first.release) // the second thread may wait for the first
+	defer timer.Stop()
+	enterAgain()
+	first.release()
+	enterAgain()
+}
+
+// hintAtStranger makes the address of the leader that of another cluster.
+func hintAtStranger(w *world) {
+	w.relay.setHint(strings.TrimPrefix(w.stranger.URL, "http://"))
+	defer w.relay.setHint("")
+	// Only a client that has received the hint follows it, and only for the same namespace.
+	lock, u := pick(w.rng, w.locks), w.goUser(route{"hinted", w.relay.route.addrs})
+	w.hold(u, lock).release()
+	w.hold(u, lock).release()
+	// lockd run sends a second request only while it waits, and to release.
+	h := w.hold(u, lock)
+	defer h.release()
+	if second, ok := w.tryHold(w.runUser(route{"hinted", w.relay.route.addrs}), []string{lock}); ok {
+		second.release()
+	}
+}
+
+// sendLateCopies sends requests again that have succeeded before. Meanwhile, a lease that has sent
+// some of the releases holds locks in groups where those found nothing to do.
+func sendLateCopies(w *world) {
+	since := now()
+	leases := w.newLeaseHolder(route{"copied", w.relay.route.addrs}, w.locks[1])
+	defer leases.close()
+	w.hold(leases.user(), w.locks[1]).release() // names every lock
+	w.hold(leases.user(), w.locks[2]).release() // names none
+	h := w.hold(leases.user(), w.locks[2], w.locks[3])
+	defer h.release()
+	w.sendCopies(w.awaitCopies("release", since))
+	time.Sleep(temptation)
+	h.release()
+	// The copy of an acquire can get a lock that nobody releases, so a few of them are enough.
+	acquires := w.awaitCopies("acquire", since)
+	w.sendCopies([]client.Request{pick(w.rng, acquires), pick(w.rng, acquires)})
+}
+
+func (w *world) awaitCopies(action string, since time.Duration) (copies []client.Request) {
+	w.await("a request to copy: "+action, func() bool {
+		copies = w.relay.copiesOf(action, since)
+		return len(copies) > 0
+	})
+	return copies
+}
+
+func (w *world) sendCopies(copies []client.Request) {
+	ctx, cancel := context.WithTimeout(w.ctx, copyLifetime) // later, a key may be forgotten
+	defer cancel()
+	for _, request := range copies {
+		err := sendOnce(ctx, w.cluster.rest, pick(w.rng, w.cluster.addrs(restPort)), request, new(struct{}))
+		w.logf("late copy of %s %s: error %v", request.Path, request.Body, err)
+	}
+}
+
+// takeAfterShortenedTTL takes a lock away, with the TTL of its lease as the lock-delay. The holder has
+// just shortened that TTL, and relies on the longer time that it was promised without renewing.
+func takeAfterShortenedTTL(w *world) {
+	const shortTTL = "1s"
+	lock, r := pick(w.rng, w.locks[1:]), route{"shortened", w.nginx.addrs}
+	var token uint64
+	h := w.hold(user{leaseKind, r.name, func(ctx context.Context, locks []string) (grant, error) {
+		l, err := createLease(ctx, w.cluster.rest, r, lockName(lock).Namespace, ttl)
+		if err != nil {
+			return grant{}, err
+		}
+		tokens, err := l.acquire(ctx, locks)
+		if err != nil {
+			return grant{}, err
+		}
+		token = tokens[0]
+		if err := l.renew(ctx, api.ChangeTTLRequest{TTL: shortTTL}); err != nil {
+			return grant{}, err
+		}
+		return grant{tokens, l.isValid, func() error { return nil }}, nil // the lease expires
+	}}, lock)
+	defer h.release()
+	take := client.Request{Method: http.MethodPost, Path: lockName(lock).Path() + "/force-release"}
+	take.Body = api.ForceReleaseRequest{Reason: "the holder hangs", Token: token, LockDelay: shortTTL}
+	ctx, cancel := context.WithTimeout(w.ctx, hangLimit)
+	defer cancel()
+	// On a slow machine, the lease may have expired already.
+	if err := w.cluster.rest.Do(ctx, take, nil); err != nil && !hasCode(err, api.NotHolder) {
+		w.t.Fatalf("force-release %s: %v", lock, err)
+	}
+	w.awaitGrants(lock)
+}

@@ -1,0 +1,84 @@
+package lifetime
+
+import (
+	"syscall"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/internal/proc"
+)
+
+// holdThroughFault has a random client hold a random lock, and returns the lock. Ordinary users
+// hold their locks too briefly to be caught by a fault.
+func (w *world) holdThroughFault() (lock string, release func()) {
+	lock = pick(w.rng, w.locks[1:])
+	r := route{"holder", w.cluster.addrs(restPort)}
+	leases := w.newLeaseHolder(route{r.name, w.nginx.addrs}, pick(w.rng, w.locks))
+	h := w.hold(pick(w.rng, []user{w.goUser(r), w.pythonUser(r, false), w.runUser(r), leases.user()}), lock)
+	return lock, func() {
+		h.release()
+		leases.close()
+	}
+}
+
+func killLeader(w *world) {
+	lock, release := w.holdThroughFault()
+	defer release()
+	leader := w.cluster.leaderOf(lock)
+	w.cluster.kill(leader)
+	time.Sleep(between(w.rng, 0, 2*time.Second))
+	w.cluster.start(leader)
+}
+
+func killAll(w *world) {
+	_, release := w.holdThroughFault()
+	defer release()
+	w.cluster.kill(w.cluster.Nodes...)
+	w.cluster.start(w.cluster.Nodes...)
+}
+
+// partition isolates the leader of a lock, alone or with another node. Some partitions are shorter
+// than an election, and some longer than the TTL.
+func partition(w *world) {
+	lock, release := w.holdThroughFault()
+	defer release()
+	leader := w.cluster.leaderOf(lock)
+	w.cluster.isolate(leader, pick(w.rng, w.cluster.Nodes))
+	time.Sleep(between(w.rng, 200*time.Millisecond, ttl*3/2))
+	w.cluster.network.HealLinks()
+}
+
+// upgrade replaces the binary of one node after the other, as docs/operations.md describes. Halfway,
+// the cluster of both versions suffers a fault.
+func upgrade(w *world) {
+	_, release := w.holdThroughFault()
+	order := w.rng.Perm(nodeCount)
+	for _, i := range order[:nodeCount/2] {
+		w.upgradeNode(w.cluster.Nodes[i])
+	}
+	release()
+	pick(w.rng, []func(*world){killLeader, partition})(w)
+	w.awaitGrants(w.locks...)
+	_, release = w.holdThroughFault()
+	defer release()
+	for _, i := range order[nodeCount/2:] {
+		w.upgradeNode(w.cluster.Nodes[i])
+	}
+	newest := query[api.Cluster](w, client.New(w.stranger.URL), "/v1/cluster").Format
+	for _, n := range w.cluster.Nodes {
+		node := client.New(n.URL)
+		w.await(n.Name+" uses the newest format", func() bool {
+			return query[api.Cluster](w, node, "/v1/cluster").Format == newest
+		})
+	}
+}
+
+func (w *world) upgradeNode(n *proc.Node) {
+	n.Signal(syscall.SIGTERM)
+	if code := n.AwaitExit(hangLimit); code != 0 {
+		w.t.Fatalf("%s exited with status %d after SIGTERM", n.Name, code)
+	}
+	n.SetBinary(w.cluster.binary)
+	w.cluster.start(n)
+}

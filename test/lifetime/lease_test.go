@@ -1,0 +1,127 @@
+package lifetime
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+// A lease is kept through the REST API, by the rules of docs/api.md. None of the clients that we
+// ship takes further locks under an existing lease.
+type lease struct {
+	rest         *client.Client
+	addr         string
+	stopRenewing context.CancelFunc
+
+	mu         sync.Mutex
+	secret     string
+	validUntil time.Duration
+	isLost     bool // the lease has expired, or has lost a lock
+}
+
+// createLease creates a lease that is at home in a namespace. Nothing renews it yet.
+func createLease(ctx context.Context, rest *client.Client, r route, home string, ttl time.Duration) (*lease, error) {
+	l := &lease{rest: rest, addr: r.addrs[0], stopRenewing: func() {}}
+	body := map[string]string{"namespace": home, "ttl": ttl.String(), "owner": "lease/" + r.name}
+	var created api.Grant
+	sent := now()
+	if err := l.send(ctx, client.Request{Method: http.MethodPost, Path: "/v1/leases", Body: body}, &created); err != nil {
+		return nil, err
+	}
+	l.secret = created.Lease
+	l.extend(sent, created.Validity)
+	return l, nil
+}
+
+// send sends a request once. A retry could leave a copy on its way that has not taken effect yet.
+func (l *lease) send(ctx context.Context, r client.Request, response any) error {
+	ctx, cancel := context.WithTimeout(ctx, lockWait+2*time.Second)
+	defer cancel()
+	return sendOnce(ctx, l.rest, l.addr, r, response)
+}
+
+func (l *lease) sendKeyed(ctx context.Context, path string, body, response any) error {
+	return l.send(ctx, client.Request{Method: http.MethodPost, Path: path, Body: body, IdempotencyKey: rand.Text()}, response)
+}
+
+func (l *lease) currentSecret() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.secret
+}
+
+// extend applies the promise in the response to a request that was sent at a time.
+func (l *lease) extend(sent time.Duration, v api.Validity) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	promised := time.Duration(v.WaitedMillis+v.ExpiresInMillis) * time.Millisecond
+	l.validUntil = max(l.validUntil, sent+promised*98/100)
+}
+
+func (l *lease) isValid() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.isLost && now() < l.validUntil
+}
+
+// renew sends one keepalive. body may change the TTL.
+func (l *lease) renew(ctx context.Context, body any) error {
+	var result api.KeepaliveResult
+	path, sent := "/v1/leases/"+l.currentSecret()+"/keepalive", now()
+	err := l.send(ctx, client.Request{Method: http.MethodPost, Path: path, Body: body}, &result)
+	l.mu.Lock()
+	l.isLost = l.isLost || hasCode(err, api.LeaseNotFound) || len(result.Lost) > 0
+	if result.Lease != "" {
+		l.secret = result.Lease
+	}
+	l.mu.Unlock()
+	if err == nil {
+		l.extend(sent, result.Validity)
+	}
+	return err
+}
+
+// acquire takes one lock, or several at once, and returns their tokens.
+func (l *lease) acquire(ctx context.Context, locks []string) ([]uint64, error) {
+	options, names := api.AcquireOptions{Lease: l.currentSecret(), Wait: lockWait.String()}, lockNames(locks)
+	var granted api.Grant
+	if len(names) == 1 {
+		err := l.sendKeyed(ctx, names[0].Path()+"/acquire", api.AcquireRequest{AcquireOptions: options}, &granted)
+		return []uint64{granted.Token}, err
+	}
+	request := api.MultilockRequest{AcquireOptions: options}
+	for _, name := range names {
+		request.Locks = append(request.Locks, api.RequestedLock{LockName: name})
+	}
+	err := l.sendKeyed(ctx, "/v1/multilock/acquire", request, &granted)
+	var tokens []uint64
+	for _, g := range granted.Grants {
+		tokens = append(tokens, g.Token)
+	}
+	return tokens, err
+}
+
+// release releases those of the locks that the lease holds, or all its locks if none is named.
+func (l *lease) release(ctx context.Context, locks []string) error {
+	body := map[string]any{"lease": l.currentSecret()}
+	if len(locks) > 0 {
+		body["locks"] = lockNames(locks)
+	}
+	return l.sendKeyed(ctx, "/v1/multilock/release", body, new(struct{}))
+}
+
+func (l *lease) delete(ctx context.Context) error {
+	l.stopRenewing()
+	return l.send(ctx, client.Request{Method: http.MethodDelete, Path: "/v1/leases/" + l.currentSecret()}, new(struct{}))
+}
+
+func hasCode(err error, code api.ProblemCode) bool {
+	problem, ok := errors.AsType[*client.Error](err)
+	return ok && problem.Code == code
+}

@@ -1,0 +1,145 @@
+package lifetime
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
+	"testing"
+
+	"lockd/internal/proc"
+)
+
+// lastRelease is the commit with which the cluster begins its life.
+const lastRelease = "4852690"
+
+var (
+	seedFlag     = flag.Uint64("lifetime.seed", 0, "seed of the faults and the users; 0 chooses one")
+	durationFlag = flag.Duration("lifetime.duration", 0, "continue with random faults until the run is this long")
+	faultsFlag   = flag.String("lifetime.faults", "", "regular expression that selects faults; the upgrade always runs")
+	releaseFlag  = flag.String("lifetime.release", "", "binary of the last release; by default built from git history")
+)
+
+// A fault returns when the cluster is whole again.
+type fault struct {
+	name string
+	run  func(*world)
+}
+
+// faults are in the order of the first round, in which each restore builds on the one before.
+var faults = []fault{
+	{"kill-leader", killLeader},
+	{"partition", partition},
+	{"python-lock-reused", reusePythonLock},
+	{"hint-at-stranger", hintAtStranger},
+	{"late-copies", sendLateCopies},
+	{"shortened-ttl", takeAfterShortenedTTL},
+	{"nginx-paused", pauseNginx},
+	{"consul-holder-isolated", isolateConsulHolder},
+	{"kill-all", killAll},
+	{"restore-new-backup", restoreNewBackup},
+	{"restore-twice", restoreTwice},
+	{"group-reset", resetGroups},
+	{"restore-old-backup", restoreOldBackup},
+}
+
+func TestMain(m *testing.M) {
+	status := m.Run()
+	if err := proc.RemoveBinary(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		status = 1
+	}
+	os.Exit(status)
+}
+
+// A cluster of the last release is upgraded, and then suffers every fault once, and random ones for
+// the rest of the duration. The last release is known to break the promise under several of them.
+func TestLifetime(t *testing.T) {
+	selected := selectFaults(t)
+	seed := cmp.Or(*seedFlag, rand.Uint64())
+	t.Logf("seed: -lifetime.seed %d", seed)
+	release := *releaseFlag
+	if release == "" {
+		release = proc.BuildCommit(t, lastRelease)
+	}
+	w := newWorld(t, seed, release)
+	defer w.judge() // also if a fault hangs, which a violation may explain
+	end := now() + *durationFlag
+
+	w.awaitProgress()
+	w.backUp()
+	counts := make(map[string]int)
+	for _, f := range append([]fault{{"upgrade", upgrade}}, selected...) {
+		w.inflict(f)
+		counts[f.name]++
+	}
+	for now() < end {
+		f := pick(w.rng, selected)
+		w.inflict(f)
+		counts[f.name]++
+	}
+	for _, u := range w.users {
+		w.await("a grant for "+u.name(), func() bool { return w.history.hasGrant(u.name(), 0) })
+	}
+	t.Logf("faults: %v", counts)
+	t.Logf("confirmed beliefs: %v", countByClient(w.history.snapshot()))
+}
+
+func selectFaults(t *testing.T) []fault {
+	pattern, err := regexp.Compile(*faultsFlag)
+	if err != nil {
+		t.Fatalf("-lifetime.faults: %v", err)
+	}
+	selected := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !pattern.MatchString(f.name) })
+	if len(selected) == 0 {
+		t.Fatalf("-lifetime.faults %q matches no fault", *faultsFlag)
+	}
+	return selected
+}
+
+// inflict runs a fault, and ends the test unless the cluster recovers and has kept the promise.
+func (w *world) inflict(f fault) {
+	w.t.Logf("%.0fs: %s", now().Seconds(), f.name)
+	w.logf("fault %s", f.name)
+	f.run(w)
+	w.logf("fault %s is over", f.name)
+	w.cluster.requireRunning(w.cluster.Nodes...)
+	w.awaitProgress()
+	if len(check(w.history.snapshot())) > 0 {
+		w.t.Fatalf("the promise was broken during or after the fault %s", f.name)
+	}
+}
+
+// awaitProgress waits for new grants of every lock, and to every kind of client.
+func (w *world) awaitProgress() {
+	subjects := slices.Clone(w.locks)
+	for _, u := range w.users {
+		subjects = append(subjects, string(u.kind))
+	}
+	w.awaitGrants(subjects...)
+}
+
+// judge reports the first violations of the history.
+func (w *world) judge() {
+	const shown = 5
+	violations := check(w.history.snapshot())
+	for _, v := range violations[:min(len(violations), shown)] {
+		w.t.Error(v)
+	}
+	if len(violations) > shown {
+		w.t.Errorf("and %d more violations", len(violations)-shown)
+	}
+}
+
+func countByClient(beliefs []belief) map[string]int {
+	counts := make(map[string]int)
+	for _, b := range beliefs {
+		if b.isConfirmed() {
+			counts[b.Client]++
+		}
+	}
+	return counts
+}

@@ -1,0 +1,48 @@
+package lifetime
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+// sendOnce sends a request to one address, and decodes a successful response.
+func sendOnce(ctx context.Context, c *client.Client, addr string, r client.Request, response any) error {
+	resp, err := c.SendTo(ctx, addr, r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return json.NewDecoder(resp.Body).Decode(response)
+}
+
+// query reads a path at the nodes of c until one responds, and fails the test if none does.
+func query[T any](w *world, c *client.Client, path string) (response T) {
+	w.t.Helper()
+	w.await("a response to GET "+path, func() bool {
+		ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+		defer cancel()
+		err := c.Do(ctx, client.Request{Path: path}, &response)
+		if err != nil {
+			w.logf("GET %s: %v", path, err)
+		}
+		return err == nil
+	})
+	return response
+}
+
+func lockName(lock string) api.LockName {
+	namespace, name, _ := strings.Cut(lock, "/")
+	return api.LockName{Namespace: namespace, Lock: name}
+}
+
+func lockNames(locks []string) (names []api.LockName) {
+	for _, lock := range locks {
+		names = append(names, lockName(lock))
+	}
+	return names
+}

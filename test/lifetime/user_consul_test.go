@@ -1,0 +1,73 @@
+package lifetime
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+)
+
+const (
+	consulKey  = "leader"
+	consulLock = "consul/" + consulKey // the same lock for the other clients
+
+	consulTTL       = 10 * time.Second // the shortest that Consul allows
+	consulLockDelay = time.Second
+)
+
+// consulUser takes consulLock with api.Lock, at the addresses of the route in turn.
+func (w *world) consulUser(r route) user {
+	var clients []*consul.Client
+	for _, addr := range r.addrs {
+		c, err := consul.NewClient(&consul.Config{Address: addr})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		clients = append(clients, c)
+	}
+	var attempts atomic.Int64
+	return user{consulKind, r.name, func(ctx context.Context, _ []string) (grant, error) {
+		return takeConsulLock(ctx, clients[int(attempts.Add(1))%len(clients)], "consul/"+r.name)
+	}}
+}
+
+func takeConsulLock(ctx context.Context, c *consul.Client, owner string) (grant, error) {
+	value := rand.Text()
+	l, err := c.LockOpts(&consul.LockOptions{
+		Key: consulKey, Value: []byte(value), SessionName: owner,
+		SessionTTL: consulTTL.String(), LockDelay: consulLockDelay,
+	})
+	if err != nil {
+		return grant{}, err
+	}
+	waiting, cancel := context.WithTimeout(ctx, lockWait)
+	defer cancel()
+	lost, err := l.Lock(waiting.Done())
+	if err != nil {
+		return grant{}, err
+	}
+	if lost == nil {
+		return grant{}, waiting.Err()
+	}
+	// api.Lock does not return the token, so its users read it from the key.
+	pair, _, err := c.KV().Get(consulKey, (&consul.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	if err != nil {
+		return grant{}, errors.Join(fmt.Errorf("read the token: %w", err), l.Unlock())
+	}
+	if pair == nil || string(pair.Value) != value {
+		return grant{}, errors.Join(errors.New("lost before the token was read"), l.Unlock())
+	}
+	isHeld := func() bool {
+		select {
+		case <-lost:
+			return false
+		default:
+			return true
+		}
+	}
+	return grant{[]uint64{pair.LockIndex}, isHeld, l.Unlock}, nil
+}

@@ -1,0 +1,178 @@
+package lifetime
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"lockd/internal/proc"
+)
+
+// hangLimit bounds each wait for a condition. It only guards against hanging.
+const hangLimit = 2 * time.Minute
+
+// world is a cluster with its proxies and its users. Faults run in the goroutine of the test.
+type world struct {
+	t   *testing.T
+	rng *rand.Rand // for the goroutine of the test
+	dir string     // logs, backups and the history; kept after a failure
+	log *log.Logger
+
+	ctx        context.Context // cancelled at the end of the run
+	background sync.WaitGroup
+	closers    []func() error
+
+	cluster      *cluster
+	stranger     *proc.Node // a cluster of its own, of the current version
+	nginx        route
+	nginxProcess *os.Process
+	relay        *relay
+	pythonSocket string
+	backups      []string // paths, the oldest first
+
+	locks   []string
+	users   []user
+	history history
+}
+
+// newWorld starts a cluster of an earlier release, and users that contend for its locks until the
+// end of the test.
+func newWorld(t *testing.T, seed uint64, release string) *world {
+	isolateEnvironment(t)
+	ctx, cancel := context.WithCancel(context.Background())
+	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), ctx: ctx}
+	w.history.lastGrant = make(map[string]time.Duration)
+	t.Cleanup(cancel)
+	w.createDir()
+	w.cluster = startCluster(w, release)
+	w.stranger = proc.NewCluster(quietT{t, w.log}, proc.Options{NodeCount: 1, NodeArgs: []string{"--groups", "1"}}).Nodes[0]
+	w.cluster.start(w.stranger)
+	w.chooseLockNames()
+	w.createUsers()
+
+	t.Cleanup(func() { // runs before the servers are stopped
+		cancel()
+		w.background.Wait()
+		for _, closeClient := range w.closers {
+			if err := closeClient(); err != nil {
+				w.logf("close a client: %v", err)
+			}
+		}
+	})
+	w.background.Go(func() { w.history.stalls.run(ctx) })
+	for i, u := range w.users {
+		w.background.Go(func() { w.contend(u, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
+	}
+	return w
+}
+
+// isolateEnvironment removes the variables that would send clients to other servers, or give them
+// the credentials of whoever runs the test.
+func isolateEnvironment(t *testing.T) {
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		upper := strings.ToUpper(name)
+		if strings.HasPrefix(upper, "LOCKD_") || strings.HasPrefix(upper, "CONSUL_") || upper == "HTTP_PROXY" {
+			t.Setenv(name, "") // restores the value after the test
+			if err := os.Unsetenv(name); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// chooseLockNames finds one lock in each group, besides that of Consul's clients.
+func (w *world) chooseLockNames() {
+	w.locks = []string{consulLock}
+	var groups []uint64
+	for i := 0; len(groups) < groupCount; i++ {
+		lock := fmt.Sprintf("jobs%d/lock", i)
+		if group := w.cluster.locate(lock).Group; !slices.Contains(groups, group) {
+			groups, w.locks = append(groups, group), append(w.locks, lock)
+		}
+	}
+}
+
+// createUsers starts the proxies, and creates users of each kind on several routes.
+func (w *world) createUsers() {
+	direct := route{"direct", w.cluster.addrs(restPort)}
+	haproxy, consulHAProxy := w.startHAProxy()
+	w.nginx, w.nginxProcess = w.startNginx()
+	w.relay = w.startRelay()
+	w.pythonSocket = w.startPython()
+	w.users = []user{
+		w.goUser(direct), w.goUser(w.nginx), w.goUser(w.relay.route),
+		w.pythonUser(haproxy, false), w.pythonUser(w.nginx, false), w.pythonUser(w.relay.route, false),
+		w.runUser(haproxy), w.runUser(w.relay.route),
+		w.consulUser(route{"direct", w.cluster.addrs(consulPort)}), w.consulUser(consulHAProxy),
+		w.newLeaseHolder(haproxy, w.locks[1]).user(), w.newLeaseHolder(w.relay.route, w.locks[2]).user(),
+	}
+}
+
+func (w *world) closeAtEnd(closeClient func() error) { w.closers = append(w.closers, closeClient) }
+
+func (w *world) createDir() {
+	dir, err := os.MkdirTemp("", "lockd-lifetime-")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.dir = dir
+	w.t.Logf("logs are in %s", dir)
+	w.t.Cleanup(func() {
+		if w.t.Failed() {
+			w.t.Logf("the history and the logs are kept in %s", dir)
+			err = w.history.save(filepath.Join(dir, "history.jsonl"))
+		} else {
+			err = os.RemoveAll(dir)
+		}
+		if err != nil {
+			w.t.Error(err)
+		}
+	})
+	w.log = log.New(w.createLog("run.log"), "", log.Ltime|log.Lmicroseconds)
+}
+
+func (w *world) createLog(name string) *os.File {
+	file, err := os.OpenFile(filepath.Join(w.dir, name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() {
+		if err := file.Close(); err != nil {
+			w.t.Error(err)
+		}
+	})
+	return file
+}
+
+// logf writes to run.log, with the time of day as in the logs of nodes, and the time of the history.
+func (w *world) logf(format string, args ...any) {
+	w.log.Printf("%.3fs %s", now().Seconds(), fmt.Sprintf(format, args...))
+}
+
+// await polls a condition, and fails the test if it does not come true.
+func (w *world) await(description string, condition func() bool) {
+	w.t.Helper()
+	for deadline := now() + hangLimit; !condition(); time.Sleep(100 * time.Millisecond) {
+		if now() > deadline {
+			w.t.Fatalf("not within %v: %s", hangLimit, description)
+		}
+	}
+}
+
+// awaitGrants waits until each of the clients, kinds of clients and locks has had a new grant.
+func (w *world) awaitGrants(subjects ...string) {
+	w.t.Helper()
+	since := now()
+	for _, subject := range subjects {
+		w.await("a grant for "+subject, func() bool { return w.history.hasGrant(subject, since) })
+	}
+}
