@@ -36,7 +36,7 @@ func BuildCommit(t T, commit string) string {
 		exec.Command("go", "build", "-C", dir, "-o", binary, "./cmd/lockd"),
 	} {
 		if output, err := step.CombinedOutput(); err != nil {
-			t.Fatalf("build commit %s (a shallow clone needs git fetch --unshallow): %s: %v\n%s", commit, step, err, output)
+			t.Fatalf("build %s (a shallow clone needs git fetch --unshallow): %s: %v\n%s", commit, step, err, output)
 		}
 	}
 	return binary

@@ -18,7 +18,7 @@ func TestCheck(t *testing.T) {
 		{"recorded out of order", []belief{{"B", "x", 2, 1, 4, 5}, {"A", "x", 1, 1, 2, 3}}, nil},
 		{"different locks", []belief{{"A", "x", 2, 1, 2, 9}, {"B", "y", 2, 3, 4, 5}, {"C", "z", 1, 6, 7, 8}}, nil},
 		{"overlap", []belief{{"A", "x", 1, 1, 2, 5}, {"B", "x", 2, 1, 4, 6}}, []string{"two holders A B"}},
-		{"overlap of one client", []belief{{"A", "x", 1, 1, 2, 5}, {"A", "x", 2, 1, 4, 6}}, []string{"two holders A A"}},
+		{"with itself", []belief{{"A", "x", 1, 1, 2, 5}, {"A", "x", 2, 1, 4, 6}}, []string{"two holders A A"}},
 		{
 			"a long belief overlaps several",
 			[]belief{{"A", "x", 1, 1, 2, 9}, {"B", "x", 2, 1, 3, 4}, {"C", "x", 3, 1, 5, 6}},

@@ -31,7 +31,8 @@ func createLease(ctx context.Context, rest *client.Client, r route, home string,
 	body := map[string]string{"namespace": home, "ttl": ttl.String(), "owner": "lease/" + r.name}
 	var created api.Grant
 	sent := now()
-	if err := l.send(ctx, client.Request{Method: http.MethodPost, Path: "/v1/leases", Body: body}, &created); err != nil {
+	request := client.Request{Method: http.MethodPost, Path: "/v1/leases", Body: body}
+	if err := l.send(ctx, request, &created); err != nil {
 		return nil, err
 	}
 	l.secret = created.Lease
@@ -47,7 +48,8 @@ func (l *lease) send(ctx context.Context, r client.Request, response any) error 
 }
 
 func (l *lease) sendKeyed(ctx context.Context, path string, body, response any) error {
-	return l.send(ctx, client.Request{Method: http.MethodPost, Path: path, Body: body, IdempotencyKey: rand.Text()}, response)
+	request := client.Request{Method: http.MethodPost, Path: path, Body: body, IdempotencyKey: rand.Text()}
+	return l.send(ctx, request, response)
 }
 
 func (l *lease) currentSecret() string {
@@ -118,7 +120,8 @@ func (l *lease) release(ctx context.Context, locks []string) error {
 
 func (l *lease) delete(ctx context.Context) error {
 	l.stopRenewing()
-	return l.send(ctx, client.Request{Method: http.MethodDelete, Path: "/v1/leases/" + l.currentSecret()}, new(struct{}))
+	request := client.Request{Method: http.MethodDelete, Path: "/v1/leases/" + l.currentSecret()}
+	return l.send(ctx, request, new(struct{}))
 }
 
 func hasCode(err error, code api.ProblemCode) bool {

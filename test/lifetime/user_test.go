@@ -59,16 +59,21 @@ func (w *world) tryHold(u user, locks []string) (holding, bool) {
 	ctx, stop := context.WithCancel(w.ctx)
 	released := make(chan struct{})
 	var isDoubted atomic.Bool
+	checkGrant := func() {
+		if before := now(); g.isHeld() {
+			confirm(before)
+		} else {
+			isDoubted.Store(true)
+		}
+	}
 	w.background.Go(func() {
 		defer close(released)
 		// Checks continue after a failure: a lease that is renewed late has its locks again.
-		for isWanted := true; isWanted; isWanted = sleep(ctx, checkInterval) {
-			if before := now(); g.isHeld() {
-				confirm(before)
-			} else {
-				isDoubted.Store(true)
-			}
+		checkGrant()
+		for sleep(ctx, checkInterval) {
+			checkGrant()
 		}
+		checkGrant() // a fault may release as soon as another client has the lock
 		if err := g.release(); err != nil {
 			w.logf("%s: release %v: %v", u.name(), locks, err)
 		}

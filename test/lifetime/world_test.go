@@ -53,7 +53,8 @@ func newWorld(t *testing.T, seed uint64, release string) *world {
 	t.Cleanup(cancel)
 	w.createDir()
 	w.cluster = startCluster(w, release)
-	w.stranger = proc.NewCluster(quietT{t, w.log}, proc.Options{NodeCount: 1, NodeArgs: []string{"--groups", "1"}}).Nodes[0]
+	single := proc.Options{NodeCount: 1, NodeArgs: []string{"--groups", "1"}}
+	w.stranger = proc.NewCluster(quietT{t, w.log}, single).Nodes[0]
 	w.cluster.start(w.stranger)
 	w.chooseLockNames()
 	w.createUsers()
