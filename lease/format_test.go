@@ -100,6 +100,15 @@ func writeFormat(t *testing.T) {
 		"acquire jobs/n n1 numbered attempt=9/3 try=1",
 		"acquire jobs/n n2 oneshot wait=9s numbered attempt=9/4 try=2",
 		"cancel jobs/n n3 reason=client numbered attempt=9/5 try=1",
+		// A promise that counts down and extends a lock-delay, and releases in steps.
+		"create p1 ttl=10m",
+		"acquire jobs/p1,jobs/p2,other/p3 p1",
+		"ttl p1 ttl=1s promised=9m",
+		"checkpoint p1 promise left=8m",
+		"force jobs/p1 reason=stuck delay=1s",
+		"release-all jobs/p2,far/p2 p1 step=begin key=k40",
+		"release-all p1 step=part number=7 in=other,far key=k41",
+		"release jobs/p4 p1 withdrawn key=k42",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.

@@ -23,11 +23,15 @@ func (cmd release) validate() string {
 			return "malformed lock"
 		}
 	}
-	return ""
+	return cmd.validateStep()
 }
 
 func (cmd release) ownership(s *State) (all ownership) {
 	switch {
+	case cmd.Step == leasepb.ReleaseStep_RELEASE_STEP_PART:
+		return s.ownershipOfNamespace(cmd.Namespaces[0])
+	case cmd.Step != leasepb.ReleaseStep_RELEASE_STEP_NONE:
+		return s.ownershipOfLease(cmd.Lease)
 	case len(cmd.Locks) == 0 && cmd.Namespace != "":
 		all = s.ownershipOfNamespace(cmd.Namespace)
 	case cmd.Withdraw || len(cmd.Locks) == 0:
@@ -55,6 +59,8 @@ func (cmd release) newKeyRecord() keyRecord {
 func (cmd release) apply(s *State) *leasepb.Result {
 	l := s.liveLease(IDFromBytes(cmd.Lease))
 	switch {
+	case l == nil && cmd.WasWithdrawn:
+		return &leasepb.Result{Cancelled: true}
 	case l == nil && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()):
 		return refuseNotHolder() // only the home group knows whether the lease is alive
 	case l == nil:
@@ -67,6 +73,9 @@ func (cmd release) apply(s *State) *leasepb.Result {
 		}
 		s.removeUnusedOneShot(l)
 		return &leasepb.Result{Cancelled: true}
+	}
+	if cmd.Step == leasepb.ReleaseStep_RELEASE_STEP_BEGIN {
+		return s.beginRelease(l, cmd.Release)
 	}
 	if x := s.intentBlockingRelease(l, cmd.Locks); x != nil {
 		return refuseReserved(x)
@@ -141,7 +150,7 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	id, locks := l.id, cmd.Locks
 	// Pending transactions end first: an entry may be their queued Prepare, or they may
 	// rely on the lease's hold of a lock (R10).
-	withdrawn := s.withdrawTransactions(l, locks)
+	withdrawn := s.withdrawTransactions(l, locks) || cmd.WasWithdrawn
 	if len(locks) == 0 && len(l.pendingTransactions) > 0 {
 		return &leasepb.Result{Cancelled: withdrawn, More: true} // the remaining transactions may rely on held locks
 	}

@@ -27,7 +27,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 //	create LEASE [ns=jobs] [ttl=30s] [delay=0s]
 //	acquire LOCK,... LEASE [oneshot] [direct=N] [ttl=30s] [wait=0s] [attempt=BOOT/NUMBER] [try=N] [owner=TEXT]
 //	release LOCK LEASE [token=N] [withdrawAttempt]
-//	release-all [LOCK,...] LEASE
+//	release-all [LOCK,...] LEASE [step=begin|part|forget] [number=N] [in=NAMESPACE,...]
 //	cancel LOCK LEASE attempt=BOOT/NUMBER [try=N] [reason=wait|client|node]
 //	end LEASE                             force LOCK [token=N] [reason=TEXT]
 //	expire LEASE,...                      open LOCK index=N      forget KEY index=N [ns=jobs]
@@ -337,6 +337,12 @@ func (s *script) result(r *leasepb.Result) string {
 	for _, l := range r.UnnotedLosses {
 		text += fmt.Sprintf(" unnoted=%s/%s %s:%d", l.Lock.Namespace, l.Lock.Lock, s.names[IDFromBytes(l.Lease)], l.Token)
 	}
+	if r.ReleaseNumber != 0 {
+		text += fmt.Sprintf(" number=%d", r.ReleaseNumber)
+	}
+	if r.HasKeyWithoutSteps {
+		text += " without-steps"
+	}
 	if r.MoveNumber != 0 {
 		text += fmt.Sprintf(" move=%d", r.MoveNumber)
 	}
@@ -639,7 +645,14 @@ func (s *script) build(c call) *leasepb.Command {
 				})
 			}
 		}
-		r.Withdraw = c.has("withdraw")
+		r.Withdraw, r.WasWithdrawn = c.has("withdraw"), c.has("withdrawn")
+		if c.has("step") {
+			r.Step = leasepb.ReleaseStep(leasepb.ReleaseStep_value["RELEASE_STEP_"+strings.ToUpper(c.option("step", ""))])
+			r.Namespace, r.ReleaseNumber = "", c.number("number", 0)
+			r.Namespaces = strings.Fields(strings.ReplaceAll(c.option("in", ""), ",", " "))
+			s.keys[partKey(KeyHash(cmd.Key.Hash), r.ReleaseNumber)] = fmt.Sprint(c.option("key", ""), "+", r.ReleaseNumber)
+			s.keys[KeyHash(cmd.Key.Hash)] = c.option("key", "")
+		}
 		cmd.Op = &leasepb.Command_Release{Release: r}
 	case "cancel":
 		id := s.lease(c)
@@ -716,6 +729,10 @@ func (s *script) build(c call) *leasepb.Command {
 // checkpoint returns the checkpoint of a lease or, with an index, of a lock-delay.
 func (s *script) checkpoint(c call) *leasepb.CheckpointTimers {
 	left := c.milliseconds("left", 0)
+	if c.has("promise") {
+		id := s.lease(c)
+		return &leasepb.CheckpointTimers{Promises: []*leasepb.PromiseCheckpoint{{Lease: id[:], RemainingMs: left}}}
+	}
 	if c.has("index") {
 		ref := &leasepb.LockDelayRef{Lock: parseLock(s.t, c.arg(0)).lock.lockRefMessage(), Index: c.number("index", 0)}
 		return &leasepb.CheckpointTimers{LockDelays: []*leasepb.LockDelayCheckpoint{{LockDelay: ref, RemainingMs: left}}}
@@ -846,7 +863,7 @@ func parseCall(t *testing.T, line string) call {
 	c := call{t: t, verb: words[0], options: make(map[string]string)}
 	for _, word := range words[1:] {
 		name, value, isOption := strings.Cut(word, "=")
-		if isOption || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "damaged", "stays", "numbered"}, word) {
+		if isOption || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged", "stays", "numbered"}, word) {
 			c.options[name] = value
 		} else {
 			c.args = append(c.args, word)

@@ -71,6 +71,8 @@ type keyRecord struct {
 	// remoteNamespaces are the namespaces of other groups in which a release of all locks
 	// continues.
 	remoteNamespaces []string
+	// releaseNumber is set in the records of a release in steps (release_steps.go).
+	releaseNumber uint64
 
 	// The other fields are only for numbered requests.
 	sendCount  uint64 // of the latest send; earlier ones have no effect any more
@@ -90,7 +92,11 @@ func lessKeyRecord(a, b *keyRecord) bool {
 }
 
 func (k *keyRecord) expiryTimer() TimerChange {
-	return TimerChange{ID: TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}, Duration: KeyRetention + milliseconds(k.waitMillis)}
+	retention := KeyRetention + milliseconds(k.waitMillis)
+	if k.releaseNumber != 0 {
+		retention += maxReleaseTime
+	}
+	return TimerChange{ID: TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}, Duration: retention}
 }
 
 // keyRecord returns the record of a key, or nil. The same key with another home is a
@@ -171,7 +177,7 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	k := s.keyRecord(first.homeHash, first.hash)
 	switch {
 	case k == nil && s.keyRecords.Len() >= maxRememberedKeys:
-		return refuseWith(leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered; try again in two minutes")
+		return refuseFullKeyTable()
 	case k == nil:
 		return s.applyAndRemember(op, &first)
 	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered():
@@ -195,6 +201,10 @@ func (s *State) noteSend(homeHash uint64) bool {
 	}
 	s.voidEarlierSends(&keyRecord{hash: hash, homeHash: homeHash, replayRule: replayAlways, sendCount: request.SendCount})
 	return true
+}
+
+func refuseFullKeyTable() *leasepb.Result {
+	return refuseWith(leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered; try again in two minutes")
 }
 
 func refuseLateSend() *leasepb.Result {
@@ -322,6 +332,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		s.endedLeases.Set(&e)
 	case leasepb.Code_OK:
 		k.cancelled, k.remoteNamespaces, k.isUnfinished = result.Cancelled, result.RemoteNamespaces, result.More
+		k.releaseNumber = result.ReleaseNumber
 		k.notHeldLocks, k.isRepeated = convertAll(result.NotHeld, lockNameOf), result.Repeated && k.isNumbered()
 		if k.replayRule == replayWhileHeld {
 			k.lockEntries = slices.Clone(s.scratch.grantedEntries)
@@ -427,6 +438,7 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 		result.NotHeld = lockRefMessages(k.notHeldLocks)
 		result.Cancelled = k.cancelled
 		result.RemoteNamespaces = slices.Clone(k.remoteNamespaces)
+		result.ReleaseNumber = k.releaseNumber
 		return result
 	}
 	l := s.liveLease(k.lease)

@@ -366,8 +366,11 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.homeHash)
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.lease[:])
-	isNumbered, hasLastToken := k.isNumbered(), k.lastToken != 0
-	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken)
+	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
+	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
+	if isStep {
+		codeNumber(c, &k.releaseNumber)
+	}
 	if hasLastToken {
 		codeNumber(c, &k.lastToken)
 	}

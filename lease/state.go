@@ -227,6 +227,11 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 			return refusal
 		}
 	}
+	if r, ok := op.(release); ok && r.Step != leasepb.ReleaseStep_RELEASE_STEP_NONE {
+		result := s.applyReleaseStep(cmd.Key, r)
+		result.HasIdempotencyKey = ResultError(result) == nil
+		return result
+	}
 	if cmd.Key != nil {
 		result := s.applyWithKey(cmd.Key, op.(keyedOperation))
 		result.HasIdempotencyKey = ResultError(result) == nil

@@ -74,6 +74,58 @@ func (Mode) EnumDescriptor() ([]byte, []int) {
 	return file_lease_proto_rawDescGZIP(), []int{0}
 }
 
+type ReleaseStep int32
+
+const (
+	ReleaseStep_RELEASE_STEP_NONE   ReleaseStep = 0
+	ReleaseStep_RELEASE_STEP_BEGIN  ReleaseStep = 1 // in the home group, with all locks of the request
+	ReleaseStep_RELEASE_STEP_PART   ReleaseStep = 2 // in the group of other namespaces
+	ReleaseStep_RELEASE_STEP_FORGET ReleaseStep = 3 // in the home group, if nothing was released anywhere
+)
+
+// Enum value maps for ReleaseStep.
+var (
+	ReleaseStep_name = map[int32]string{
+		0: "RELEASE_STEP_NONE",
+		1: "RELEASE_STEP_BEGIN",
+		2: "RELEASE_STEP_PART",
+		3: "RELEASE_STEP_FORGET",
+	}
+	ReleaseStep_value = map[string]int32{
+		"RELEASE_STEP_NONE":   0,
+		"RELEASE_STEP_BEGIN":  1,
+		"RELEASE_STEP_PART":   2,
+		"RELEASE_STEP_FORGET": 3,
+	}
+)
+
+func (x ReleaseStep) Enum() *ReleaseStep {
+	p := new(ReleaseStep)
+	*p = x
+	return p
+}
+
+func (x ReleaseStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReleaseStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_lease_proto_enumTypes[1].Descriptor()
+}
+
+func (ReleaseStep) Type() protoreflect.EnumType {
+	return &file_lease_proto_enumTypes[1]
+}
+
+func (x ReleaseStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReleaseStep.Descriptor instead.
+func (ReleaseStep) EnumDescriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{1}
+}
+
 type Verdict int32
 
 const (
@@ -107,11 +159,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[1].Descriptor()
+	return file_lease_proto_enumTypes[2].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[1]
+	return &file_lease_proto_enumTypes[2]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -120,7 +172,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{1}
+	return file_lease_proto_rawDescGZIP(), []int{2}
 }
 
 type CancelReason int32
@@ -156,11 +208,11 @@ func (x CancelReason) String() string {
 }
 
 func (CancelReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[2].Descriptor()
+	return file_lease_proto_enumTypes[3].Descriptor()
 }
 
 func (CancelReason) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[2]
+	return &file_lease_proto_enumTypes[3]
 }
 
 func (x CancelReason) Number() protoreflect.EnumNumber {
@@ -169,7 +221,7 @@ func (x CancelReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CancelReason.Descriptor instead.
 func (CancelReason) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{2}
+	return file_lease_proto_rawDescGZIP(), []int{3}
 }
 
 type Code int32
@@ -256,11 +308,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[3].Descriptor()
+	return file_lease_proto_enumTypes[4].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[3]
+	return &file_lease_proto_enumTypes[4]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -269,7 +321,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{3}
+	return file_lease_proto_rawDescGZIP(), []int{4}
 }
 
 type EventType int32
@@ -314,11 +366,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[4].Descriptor()
+	return file_lease_proto_enumTypes[5].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[4]
+	return &file_lease_proto_enumTypes[5]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -327,7 +379,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 type MetadataPair struct {
@@ -1798,7 +1850,14 @@ type Release struct {
 	// waits until their intents are removed here too.
 	WaitForIntents bool `protobuf:"varint,6,opt,name=wait_for_intents,json=waitForIntents,proto3" json:"wait_for_intents,omitempty"`
 	// The released locks stay taken for this time; since format 3.
-	LockDelayMs   int64 `protobuf:"varint,7,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	LockDelayMs int64 `protobuf:"varint,7,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	// The home group has aborted a transaction for this release. The release therefore succeeds, and
+	// stores its key, even if the lease has no lock here. Since format 6.
+	WasWithdrawn bool `protobuf:"varint,8,opt,name=was_withdrawn,json=wasWithdrawn,proto3" json:"was_withdrawn,omitempty"`
+	// For a multi release with an idempotency key (release_steps.go); since format 6.
+	Step          ReleaseStep `protobuf:"varint,9,opt,name=step,proto3,enum=lockd.lease.v1.ReleaseStep" json:"step,omitempty"`
+	ReleaseNumber uint64      `protobuf:"varint,10,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"` // PART, FORGET: from the result of BEGIN
+	Namespaces    []string    `protobuf:"bytes,11,rep,name=namespaces,proto3" json:"namespaces,omitempty"`                             // PART: where to release; the group must own the first one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1880,6 +1939,34 @@ func (x *Release) GetLockDelayMs() int64 {
 		return x.LockDelayMs
 	}
 	return 0
+}
+
+func (x *Release) GetWasWithdrawn() bool {
+	if x != nil {
+		return x.WasWithdrawn
+	}
+	return false
+}
+
+func (x *Release) GetStep() ReleaseStep {
+	if x != nil {
+		return x.Step
+	}
+	return ReleaseStep_RELEASE_STEP_NONE
+}
+
+func (x *Release) GetReleaseNumber() uint64 {
+	if x != nil {
+		return x.ReleaseNumber
+	}
+	return 0
+}
+
+func (x *Release) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
 }
 
 // TransactionID identifies a transaction: the hash of its lease's home namespace, and a
@@ -4103,9 +4190,12 @@ type Result struct {
 	UnnotedLosses []*LostLock `protobuf:"bytes,29,rep,name=unnoted_losses,json=unnotedLosses,proto3" json:"unnoted_losses,omitempty"`
 	NotedToken    uint64      `protobuf:"varint,30,opt,name=noted_token,json=notedToken,proto3" json:"noted_token,omitempty"`
 	// NoteLostLocks: the lock-delay with which the forced release must continue (R14).
-	LockDelayMs   int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LockDelayMs int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	// Steps of a release: the number of the release, or that a release without steps has stored the key.
+	ReleaseNumber      uint64 `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
+	HasKeyWithoutSteps bool   `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
@@ -4339,6 +4429,20 @@ func (x *Result) GetLockDelayMs() int64 {
 		return x.LockDelayMs
 	}
 	return 0
+}
+
+func (x *Result) GetReleaseNumber() uint64 {
+	if x != nil {
+		return x.ReleaseNumber
+	}
+	return 0
+}
+
+func (x *Result) GetHasKeyWithoutSteps() bool {
+	if x != nil {
+		return x.HasKeyWithoutSteps
+	}
+	return false
 }
 
 // Grant describes a holder that was added or removed.
@@ -5187,7 +5291,7 @@ const file_lease_proto_rawDesc = "" +
 	"ReleaseRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\x04R\x05token\"\xef\x01\n" +
+	"\x05token\x18\x03 \x01(\x04R\x05token\"\x8c\x03\n" +
 	"\aRelease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x120\n" +
 	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\x12\x14\n" +
@@ -5195,7 +5299,14 @@ const file_lease_proto_rawDesc = "" +
 	"\tnamespace\x18\x04 \x01(\tR\tnamespace\x12\x1a\n" +
 	"\bwithdraw\x18\x05 \x01(\bR\bwithdraw\x12(\n" +
 	"\x10wait_for_intents\x18\x06 \x01(\bR\x0ewaitForIntents\x12\"\n" +
-	"\rlock_delay_ms\x18\a \x01(\x03R\vlockDelayMs\"D\n" +
+	"\rlock_delay_ms\x18\a \x01(\x03R\vlockDelayMs\x12#\n" +
+	"\rwas_withdrawn\x18\b \x01(\bR\fwasWithdrawn\x12/\n" +
+	"\x04step\x18\t \x01(\x0e2\x1b.lockd.lease.v1.ReleaseStepR\x04step\x12%\n" +
+	"\x0erelease_number\x18\n" +
+	" \x01(\x04R\rreleaseNumber\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\v \x03(\tR\n" +
+	"namespaces\"D\n" +
 	"\rTransactionID\x12\x1b\n" +
 	"\thome_hash\x18\x01 \x01(\x06R\bhomeHash\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"\xc8\x01\n" +
@@ -5353,7 +5464,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xdd\b\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xb7\t\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -5389,7 +5500,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x0eunnoted_losses\x18\x1d \x03(\v2\x18.lockd.lease.v1.LostLockR\runnotedLosses\x12\x1f\n" +
 	"\vnoted_token\x18\x1e \x01(\x04R\n" +
 	"notedToken\x12\"\n" +
-	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\"\xdd\x01\n" +
+	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\x12%\n" +
+	"\x0erelease_number\x18  \x01(\x04R\rreleaseNumber\x121\n" +
+	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\"\xdd\x01\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -5475,7 +5588,12 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
-	"\vMODE_PERMIT\x10\x02*E\n" +
+	"\vMODE_PERMIT\x10\x02*l\n" +
+	"\vReleaseStep\x12\x15\n" +
+	"\x11RELEASE_STEP_NONE\x10\x00\x12\x16\n" +
+	"\x12RELEASE_STEP_BEGIN\x10\x01\x12\x15\n" +
+	"\x11RELEASE_STEP_PART\x10\x02\x12\x17\n" +
+	"\x13RELEASE_STEP_FORGET\x10\x03*E\n" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_COMMIT\x10\x00\x12\x11\n" +
 	"\rVERDICT_ABORT\x10\x01\x12\x13\n" +
@@ -5529,178 +5647,180 @@ func file_lease_proto_rawDescGZIP() []byte {
 	return file_lease_proto_rawDescData
 }
 
-var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
-	(Verdict)(0),                  // 1: lockd.lease.v1.Verdict
-	(CancelReason)(0),             // 2: lockd.lease.v1.CancelReason
-	(Code)(0),                     // 3: lockd.lease.v1.Code
-	(EventType)(0),                // 4: lockd.lease.v1.EventType
-	(*MetadataPair)(nil),          // 5: lockd.lease.v1.MetadataPair
-	(*LockRef)(nil),               // 6: lockd.lease.v1.LockRef
-	(*Command)(nil),               // 7: lockd.lease.v1.Command
-	(*IdempotencyKey)(nil),        // 8: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 9: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 10: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 11: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 12: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 13: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 14: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 15: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 16: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 17: lockd.lease.v1.Acquire
-	(*ReleaseRef)(nil),            // 18: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 19: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 20: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 21: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 22: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 23: lockd.lease.v1.Decide
-	(*Finish)(nil),                // 24: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 25: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 26: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 27: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 28: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 29: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 30: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 31: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 32: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 33: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 34: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 35: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 36: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 37: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 38: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 39: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 40: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 41: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 42: lockd.lease.v1.CheckpointTimers
-	(*PromiseCheckpoint)(nil),     // 43: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 44: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 45: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 46: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 47: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 48: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 49: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 50: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 51: lockd.lease.v1.Import
-	(*Activate)(nil),              // 52: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 53: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 54: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 55: lockd.lease.v1.Discard
-	(*Result)(nil),                // 56: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 57: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 58: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 59: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 60: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 61: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 62: lockd.lease.v1.Event
+	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
+	(Verdict)(0),                  // 2: lockd.lease.v1.Verdict
+	(CancelReason)(0),             // 3: lockd.lease.v1.CancelReason
+	(Code)(0),                     // 4: lockd.lease.v1.Code
+	(EventType)(0),                // 5: lockd.lease.v1.EventType
+	(*MetadataPair)(nil),          // 6: lockd.lease.v1.MetadataPair
+	(*LockRef)(nil),               // 7: lockd.lease.v1.LockRef
+	(*Command)(nil),               // 8: lockd.lease.v1.Command
+	(*IdempotencyKey)(nil),        // 9: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 10: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 11: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 12: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 13: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 14: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 15: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 16: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 17: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 18: lockd.lease.v1.Acquire
+	(*ReleaseRef)(nil),            // 19: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 20: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 21: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 22: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 23: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 24: lockd.lease.v1.Decide
+	(*Finish)(nil),                // 25: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 26: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 27: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 28: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 29: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 30: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 31: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 32: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 33: lockd.lease.v1.RemoveIdleLeases
+	(*Cancel)(nil),                // 34: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 35: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 36: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 37: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 38: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 39: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 40: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 41: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 42: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 43: lockd.lease.v1.CheckpointTimers
+	(*PromiseCheckpoint)(nil),     // 44: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 45: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 46: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 47: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 48: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 49: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 50: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 51: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 52: lockd.lease.v1.Import
+	(*Activate)(nil),              // 53: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 54: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 55: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 56: lockd.lease.v1.Discard
+	(*Result)(nil),                // 57: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 58: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 59: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 60: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 61: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 62: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 63: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
-	8,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	16, // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	9,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	11, // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	14, // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	17, // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	19, // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	33, // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	34, // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	38, // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	39, // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	40, // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	46, // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	21, // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	23, // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	24, // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	25, // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	27, // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	28, // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	30, // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	50, // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	51, // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	52, // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	53, // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	54, // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	55, // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	48, // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	35, // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	36, // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	12, // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	42, // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	32, // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	10, // 32: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	10, // 33: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	5,  // 34: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	13, // 35: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,  // 36: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	13, // 37: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	15, // 38: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	16, // 39: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	5,  // 40: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	18, // 41: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	20, // 42: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	17, // 43: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	20, // 44: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	1,  // 45: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	22, // 46: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	3,  // 47: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	6,  // 48: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	20, // 49: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	22, // 50: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	16, // 51: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	26, // 52: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	29, // 53: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	57, // 54: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	31, // 55: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	31, // 56: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	6,  // 57: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	16, // 58: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	2,  // 59: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	37, // 60: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	6,  // 61: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	6,  // 62: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	41, // 63: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	6,  // 64: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	44, // 65: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	45, // 66: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	43, // 67: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	41, // 68: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	47, // 69: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	10, // 70: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	49, // 71: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	49, // 72: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	49, // 73: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	49, // 74: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	49, // 75: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	49, // 76: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	3,  // 77: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	57, // 78: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	57, // 79: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	6,  // 80: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	6,  // 81: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	16, // 82: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	20, // 83: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	60, // 84: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	37, // 85: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	0,  // 86: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,  // 87: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 88: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 89: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	5,  // 90: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,  // 91: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	58, // 92: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	59, // 93: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	5,  // 94: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	57, // 95: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	57, // 96: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	4,  // 97: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,  // 98: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	99, // [99:99] is the sub-list for method output_type
-	99, // [99:99] is the sub-list for method input_type
-	99, // [99:99] is the sub-list for extension type_name
-	99, // [99:99] is the sub-list for extension extendee
-	0,  // [0:99] is the sub-list for field type_name
+	9,   // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	17,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	10,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	12,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	15,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	18,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	20,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	34,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	35,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	39,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	40,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	41,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	47,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	22,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	24,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	25,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	26,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	28,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	29,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	31,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	51,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	52,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	53,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	54,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	55,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	56,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	49,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	36,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	37,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	13,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	43,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	33,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	11,  // 32: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	11,  // 33: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 34: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	14,  // 35: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 36: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	14,  // 37: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	16,  // 38: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	17,  // 39: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	6,   // 40: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	19,  // 41: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	1,   // 42: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	21,  // 43: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	18,  // 44: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	21,  // 45: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	2,   // 46: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	23,  // 47: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	4,   // 48: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	7,   // 49: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	21,  // 50: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	23,  // 51: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	17,  // 52: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	27,  // 53: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	30,  // 54: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	58,  // 55: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	32,  // 56: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	32,  // 57: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	7,   // 58: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	17,  // 59: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	3,   // 60: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	38,  // 61: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	7,   // 62: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	7,   // 63: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	42,  // 64: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	7,   // 65: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	45,  // 66: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	46,  // 67: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	44,  // 68: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	42,  // 69: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	48,  // 70: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	11,  // 71: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	50,  // 72: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	50,  // 73: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	50,  // 74: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	50,  // 75: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	50,  // 76: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	50,  // 77: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	4,   // 78: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	58,  // 79: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	58,  // 80: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	7,   // 81: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	7,   // 82: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	17,  // 83: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	21,  // 84: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	61,  // 85: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	38,  // 86: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	0,   // 87: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 88: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	6,   // 89: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 90: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	6,   // 91: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 92: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	59,  // 93: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	60,  // 94: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	6,   // 95: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	58,  // 96: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	58,  // 97: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	5,   // 98: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 99: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	100, // [100:100] is the sub-list for method output_type
+	100, // [100:100] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -5748,7 +5868,7 @@ func file_lease_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
-			NumEnums:      5,
+			NumEnums:      6,
 			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   0,

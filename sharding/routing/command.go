@@ -58,7 +58,7 @@ func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command
 	switch {
 	case cmd.GetCancel() != nil:
 	case c.Topology().ClusterFormat >= lease.SessionFormat:
-		cmd.Format, cmd.Request = lease.SessionFormat, j.attempt
+		cmd.Format, cmd.Request = max(cmd.Format, lease.SessionFormat), j.attempt
 	case !j.hasClientKey: // nodes of v0.2.0 remember only commands with a key
 		var key lease.KeyHash
 		MustReadRandom(c.RandomSource, key[:])

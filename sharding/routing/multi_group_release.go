@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -29,6 +30,10 @@ type multiGroupRelease struct {
 	pendingReleases []*leasepb.Release
 	currentRequest  job  // of the first part: a *command, or a *QueryRequest for the lease
 	leaseAlive      bool // the home group has confirmed it
+	// remembersWithdrawal is set for the release of one lock with an idempotency key. If it only aborts a
+	// transaction, both groups store the key: a late copy must neither release the lock if the lease has
+	// acquired it since, nor abort a later transaction (R8).
+	remembersWithdrawal bool
 
 	result      *leasepb.Result
 	anyReleased bool // a lock was released or a request cancelled
@@ -37,6 +42,7 @@ type multiGroupRelease struct {
 
 func newMultiGroupRelease(c *Requests, ring *ring.Ring, cmd *leasepb.Command) *multiGroupRelease {
 	j := &multiGroupRelease{requests: c, ring: ring, cmd: cmd, originalRelease: cmd.GetRelease(), result: &leasepb.Result{}}
+	j.remembersWithdrawal = cmd.Key != nil && !j.originalRelease.Multi && c.Topology().ClusterFormat >= lease.ReleaseStepsFormat
 	if len(j.originalRelease.Locks) == 0 {
 		j.pendingReleases = []*leasepb.Release{{Lease: j.originalRelease.Lease, Multi: true}} // the answer names the other groups
 	}
@@ -94,8 +100,11 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 		return &QueryRequest{Query: &shardpb.LeaseQuery{Lease: part.Lease}}
 	}
 	cmd := &leasepb.Command{AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Op: &leasepb.Command_Release{Release: part}}
-	if !part.Withdraw {
+	if !part.Withdraw || j.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(j.cmd.Key)
+	}
+	if part.WasWithdrawn {
+		cmd.Format = lease.ReleaseStepsFormat
 	}
 	asked := newCommand(j.requests, cmd, now)
 	if part.WaitForIntents {
@@ -163,6 +172,11 @@ func (j *multiGroupRelease) mergeResult(part *leasepb.Release, r *leasepb.Result
 	home := j.groupOfRelease(part) == j.homeGroup()
 	j.leaseAlive = j.leaseAlive || home
 	if part.Withdraw {
+		if r.Cancelled && j.remembersWithdrawal {
+			again := proto.CloneOf(j.originalRelease)
+			again.Namespace, again.WaitForIntents, again.WasWithdrawn = again.Locks[0].Namespace, true, true
+			j.pendingReleases = []*leasepb.Release{again}
+		}
 		return
 	}
 	if j.originalRelease.Multi {
@@ -217,14 +231,20 @@ func (j *multiGroupRelease) finishResult() {
 		j.result.Cancelled = false // the cancelled transaction relied on the released lock
 	}
 	switch {
+	case j.err != nil && j.anyReleased && j.remembersWithdrawal:
+		j.err = api.ErrOutcomeUnknown // the group of the lock has not stored the key
 	case j.err != nil && j.anyReleased:
 		// The lease ended during the release, or a group refused a part. The released locks
 		// stay released.
 		j.err = nil
 	case j.err == nil && !j.anyReleased && !j.result.Cancelled:
-		j.err = lease.ResultError(&leasepb.Result{Code: leasepb.Code_NOT_HOLDER,
-			Detail: "the lease does not hold the lock under this token; there is nothing to release"})
+		j.err = nothingToRelease()
 	}
+}
+
+func nothingToRelease() error {
+	return lease.ResultError(&leasepb.Result{Code: leasepb.Code_NOT_HOLDER,
+		Detail: "the lease does not hold the lock under this token; there is nothing to release"})
 }
 
 func (j *multiGroupRelease) mergedResult() (*leasepb.Result, error) {

@@ -452,11 +452,13 @@ func TestS6ReleaseWhoseOutcomeIsUnknown(t *testing.T) {
 	}
 }
 
-// R8: each group stores the idempotency key with its part. Withdrawals carry no key,
-// because their answers are not part of the client's answer.
+// R8: a release whose key was stored without steps continues without them. Each group stores the key with
+// its part. Withdrawals carry no key, because their answers are not part of the client's answer.
 func TestR8KeyedReleaseOverSeveralGroups(t *testing.T) {
 	key := &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
 	r := newReleaseRig(t, key, "jobs/x", "a/x")
+	r.expect("release jobs/x a/x")
+	r.hears(&leasepb.Result{HasKeyWithoutSteps: true})
 	if cmd := r.expect("release jobs/x"); cmd.Key == nil {
 		t.Error("the home group does not get the key")
 	}
@@ -474,7 +476,7 @@ func TestR8KeyedReleaseOverSeveralGroups(t *testing.T) {
 
 // A release of all asks each group once, even if the lease has locks in several of its namespaces.
 func TestReleaseOfAllAsksAGroupOnce(t *testing.T) {
-	r := newReleaseRig(t, aKey(1))
+	r := newReleaseRig(t, nil)
 	r.expect("release")
 	home := r.released("jobs/x")
 	home.RemoteNamespaces = []string{r.namespaceNamed("a"), r.namespaceNamed("b"), r.namespaceNamed("far")}
@@ -484,4 +486,32 @@ func TestReleaseOfAllAsksAGroupOnce(t *testing.T) {
 	r.expect("release all of far")
 	r.hears(notHolder)
 	r.expectReleased([]string{"jobs/x", "a/x", "b/x"}, nil, false)
+}
+
+// R8: a release must not report success while a part has stored no outcome, because a late copy would carry it out.
+func TestR8ReleaseInStepsNeedsEveryPart(t *testing.T) {
+	full := &leasepb.Result{Code: leasepb.Code_QUOTA_EXCEEDED}
+	r := newReleaseRig(t, aKey(1), "jobs/x", "a/x")
+	home := r.released("jobs/x")
+	home.ReleaseNumber, home.RemoteNamespaces = 7, []string{r.namespaceNamed("a")}
+	r.hears(home)
+	if part := r.asked.GetRelease(); part.ReleaseNumber != 7 || !slices.Equal(part.Namespaces, home.RemoteNamespaces) {
+		t.Fatalf("sent %v", part)
+	}
+	r.hears(full)
+	if _, err := r.done(); !errors.Is(err, api.ErrOutcomeUnknown) {
+		t.Errorf("several locks: got %v", err)
+	}
+
+	r = newReleaseRig(t, aKey(1), "a/x")
+	r.hears(notHolder)
+	if r.expect("withdraw a/x").Key == nil {
+		t.Error("a second copy of the withdrawal could abort a later transaction")
+	}
+	r.hears(cancelled)
+	r.expect("release patiently a/x")
+	r.hears(full)
+	if _, err := r.done(); !errors.Is(err, api.ErrOutcomeUnknown) {
+		t.Errorf("one lock: got %v", err)
+	}
 }

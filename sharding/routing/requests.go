@@ -139,6 +139,10 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		cmd.AtUnixMs = c.WallClock().UnixMilli()
 	}
 	home, several := homeOf(t.Ring, cmd)
+	if needsSteps(t, cmd) {
+		j := newKeyedRelease(c, cmd)
+		return c.NewRequestByHash(home, j), j.mergedResult, nil
+	}
 	if several {
 		j := newMultiGroupRelease(c, t.Ring, cmd)
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
