@@ -30,6 +30,8 @@ type simulatedDisk struct {
 
 	// acknowledgedAs has the last replica of each group that has acknowledged entries on this disk.
 	acknowledgedAs map[consensus.GroupID]consensus.ReplicaID
+	// observed has the replicas on this disk, as raftSafety knows them.
+	observed []*observedReplica
 }
 
 var (
@@ -54,6 +56,7 @@ func (d *simulatedDisk) loseUnsynced() {
 		d.node.sim.eventCounts["crashes that lost unsynced writes"]++
 	}
 	d.store = d.store.Crash(kept)
+	d.observeLogs()
 }
 
 // clearFaults removes all faults and keeps the data.
@@ -123,6 +126,7 @@ func (w *diskWriter) finishWrite(writes []ownedWrite) {
 			return
 		}
 	}
+	w.node.disk.observeLogs()
 	w.node.traceEvent("wrote", uint64(len(writes)), 0, nil)
 	for _, x := range writes {
 		x.group.inbox.LastDurableWrite = max(x.group.inbox.LastDurableWrite, x.WriteNumber)

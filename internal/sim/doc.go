@@ -12,7 +12,8 @@
 // A run has three parts: a time with faults, a time without faults in which every client
 // must make progress, and an end at which all clients stop and no lease, lock or request
 // may be left. The reference model applies every committed entry once, to a state of its
-// own. Replicas, answers and reads are compared with it.
+// own. Replicas, answers and reads are compared with it. Apart from that, raftSafety checks
+// the safety properties of the Raft paper against what the disks hold.
 //
 // The package is for tests only. Run simulates one cluster at a time, because the raft
 // library draws its election timeouts from a package variable.

@@ -216,6 +216,7 @@ func (n *simulatedNode) localReplica(id consensus.GroupID) routing.GroupClient {
 
 func (n *simulatedNode) startReplica(id consensus.GroupID, replica consensus.ReplicaID, voters []consensus.NodeID, sm consensus.StateMachine) error {
 	n.checkStartedReplica(id, replica)
+	observed := n.disk.observeReplica(id, replica)
 	w := &checkedMachine{StateMachine: sm, node: n, group: id}
 	r, err := consensus.OpenReplica(consensus.ReplicaConfig{
 		ID: replica, Boot: n.bootID, Group: id, InitialVoters: voters, StateMachine: w, Store: n.disk.store,
@@ -227,7 +228,8 @@ func (n *simulatedNode) startReplica(id consensus.GroupID, replica consensus.Rep
 	}
 	w.noteRestored(r.AppliedIndex())
 	g := &replicaShell{node: n, id: id, replica: r, checkedMachine: w, isReplaying: r.AppliedIndex() < r.CommitIndex()}
-	g.status = r.Status()
+	g.status, g.observed = r.Status(), observed
+	n.disk.observeLogs() // a new group has stored its first snapshot
 	n.hostedGroups[id] = g
 	g.scheduleTurn()
 	return nil
@@ -380,6 +382,7 @@ type replicaShell struct {
 	id              consensus.GroupID
 	replica         *consensus.Replica
 	checkedMachine  *checkedMachine
+	observed        *observedReplica // nil on a reverted disk
 	inbox           consensus.ReplicaInbox
 	turnIsScheduled bool
 	isReplaying     bool          // the replica has not applied its committed log yet
@@ -447,6 +450,11 @@ func (g *replicaShell) takeTurn() {
 			g.lastMemberCheck = applied
 		}
 	}
+	status := g.replica.Status()
+	g.observeTurn(status, out.Messages)
+	if status.Leader == n.id && (g.status.Leader != n.id || g.status.Term != status.Term) {
+		n.sim.noteElected(n, g.id)
+	}
 	for _, m := range out.Messages {
 		n.sim.network.sendRaftMessage(n, g.id, m)
 	}
@@ -457,7 +465,7 @@ func (g *replicaShell) takeTurn() {
 	if meta := out.InstallSnapshot; meta != nil {
 		n.scheduleAfter(n.sim.randomDuration(time.Millisecond, 50*time.Millisecond), func() { g.installSnapshot(*meta) })
 	}
-	g.publishStatus()
+	g.publishStatus(status)
 	if g.isReplaying {
 		n.sim.eventCounts["replica turns during a replay"]++
 		g.isReplaying = g.replica.AppliedIndex() < g.replica.CommitIndex()
@@ -487,8 +495,7 @@ func (g *replicaShell) stopReplica() {
 	in.FailRequests()
 }
 
-func (g *replicaShell) publishStatus() {
-	st := g.replica.Status()
+func (g *replicaShell) publishStatus(st consensus.ReplicaStatus) {
 	if st.Equal(g.status) {
 		return
 	}

@@ -87,9 +87,7 @@ func (s *Sim) replaceDeadNode(n *simulatedNode) {
 	s.switchOffForGood(n)
 	s.scheduleAfter(s.randomDuration(0, 3*time.Second), s.addNewNode) // also after the faults: a removal may need it
 	s.scheduleAfter(s.randomDuration(0, 3*time.Second), func() { s.removeNode(n.name) })
-	if s.randomChance(0.5) {
-		s.scheduleFault(s.randomDuration(3*time.Second, 12*time.Second), func() { s.restartRemovedNode(n) })
-	}
+	s.scheduleFault(s.randomDuration(time.Second, 6*time.Second), func() { s.restartRemovedNode(n) })
 }
 
 // killForGood switches a machine off for good, if no group loses its majority by that. The cluster

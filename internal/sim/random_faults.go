@@ -125,6 +125,7 @@ var randomFaults = slices.Concat(commonFaults(), []randomFault{
 			})
 		}
 	}},
+	{"disturbed elections", (*Sim).disturbElections},
 	{"step of a transaction", func(s *Sim) { s.planStepFault(stepFaults, transactionSteps, nil) }},
 	{"step of a move", func(s *Sim) {
 		s.planStepFault(stepFaults, moveSteps, moveFaultTargets)

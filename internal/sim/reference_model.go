@@ -60,6 +60,7 @@ type groupRecord struct {
 	stepsByIndex   map[uint64]protocolStep // by the index of the entry
 	lastEventIndex uint64
 	leadersByTerm  map[uint64]consensus.NodeID
+	raftSafety     *raftSafety
 	lastLeaderAt   time.Duration // when a replica last became the leader
 }
 
@@ -85,6 +86,7 @@ func (w *referenceModel) groupRecord(id consensus.GroupID) *groupRecord {
 	r := w.groupRecords[id]
 	if r == nil {
 		r = &groupRecord{id: id, fullState: lease.New(), stepsByIndex: make(map[uint64]protocolStep), leadersByTerm: make(map[uint64]consensus.NodeID)}
+		r.raftSafety = newRaftSafety()
 		r.fullState.SetRecordBudget(w.sim.recordBudget())
 		w.groupRecords[id] = r
 	}
@@ -131,6 +133,9 @@ func (m *checkedMachine) Apply(now time.Duration, e consensus.Entry) any {
 	m.node.traceEvent("apply", uint64(m.group)<<48|e.Index, xxhash.Sum64(e.Data), func() string { return describeEntry(m.group, e.Data) })
 	if term, known := m.node.disk.store.DurableTerm(uint64(m.group), e.Index); known && term != e.Term {
 		m.node.sim.reportViolation("R2: node %d applies entry %d of term %d of group %d, but its disk has an entry of term %d at that index", m.node.id, e.Index, e.Term, m.group, term)
+	}
+	if g := m.node.hostedGroups[m.group]; g != nil {
+		g.observeAppliedEntry(e)
 	}
 	isNew := m.appliedEntries == len(r.entries)
 	w.checkOrAddEntry(m, r, e)

@@ -93,6 +93,7 @@ type replicaSettings struct {
 type activeFaults struct {
 	planned               *stepFault
 	replay                *replayFault
+	elections             *electionFault
 	proposesDuplicates    bool                                // of entries of transactions and moves, much later
 	sendsInvalidMessages  bool                                // raft messages that no replica sends
 	refusesProposalsUntil map[consensus.GroupID]time.Duration // by group

@@ -43,7 +43,7 @@ var exercised = []string{
 	"moved: transactions", "moved: intents", "thawed: locks",
 	"nodes that joined", "nodes killed for good", "nodes removed", "nodes that retired", "connections from nodes not yet in the local topology",
 	"removed nodes restarted", "removed nodes refused by a peer", "faults at steps of replicas",
-	"detected disk rollbacks",
+	"detected disk rollbacks", "durable logs checked", "faults at new leaders",
 	"lists while namespaces moved", "guarded writes", "stale reads refused", "states compared", "reads in histories", "lost grants in histories",
 }
 

@@ -95,6 +95,14 @@ func (s *Store) DurableState(group uint64) storage.GroupState {
 	return s.durableImage().groupState(group)
 }
 
+// DurableEntries returns the entries of a group that survive a crash. Later writes do not change
+// the result, and neither may the caller.
+func (s *Store) DurableEntries(group uint64) []raftpb.Entry {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clip(s.durableImage().groups[group].entries)
+}
+
 // DurableTerm returns the term of the durable entry at index, 0 if there is none. known
 // is false if the entry was compacted.
 func (s *Store) DurableTerm(group, index uint64) (term uint64, known bool) {
