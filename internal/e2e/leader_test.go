@@ -24,17 +24,21 @@ func TestClientsFindTheLeader(t *testing.T) {
 	asked := make(chan string, 10)
 	locker := lockclient.New(other.URL)
 	locker.ObserveCall = func(call lockclient.Call) { asked <- call.Addr }
-	for _, want := range []*proc.Node{other, leader} {
+	lockOnce := func() (addr string) {
 		l, err := locker.TryLock(t.Context(), lockclient.Exclusive("jobs/a"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := <-asked; got != want.URL {
-			t.Errorf("the client asked %s, want %s", got, want.URL)
-		}
+		addr = <-asked
 		if err := l.Unlock(); err != nil {
 			t.Fatal(err)
 		}
 		<-asked
+		return addr
 	}
+	if got := lockOnce(); got != other.URL {
+		t.Errorf("the client began at %s, want %s", got, other.URL)
+	}
+	// The client first confirms, in the background, that the hint leads to the same cluster.
+	proc.Eventually(t, 10*time.Second, "the client follows the hint", func() bool { return lockOnce() == leader.URL })
 }

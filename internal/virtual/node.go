@@ -72,7 +72,9 @@ func (n *virtualNode) startProcess() {
 	if err != nil {
 		c.t.Fatalf("%s: %v", n.name, err)
 	}
-	p.restAPI = httpapi.New(httpapi.Config{Config: guard.Config{Logger: log, AllowedHosts: []string{n.name}}}, p.clusterNode)
+	p.restAPI = httpapi.New(httpapi.Config{
+		Config: guard.Config{Logger: log, AllowedHosts: []string{n.name}}, ClusterID: p.clusterNode.ClusterID,
+	}, p.clusterNode)
 	p.httpServer = httpapi.NewHTTPServer(p.restAPI)
 	p.httpServer.ConnState = func(_ net.Conn, state http.ConnState) {
 		switch state {
