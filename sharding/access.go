@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -13,17 +14,49 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// ChangeAccess implements the Service of the REST API.
+// ChangeAccess implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
 	t := r.Topology()
-	if c.EndedToken != "" && t.AccessPolicy.FindToken(c.EndedToken) == nil {
-		return nil, &api.NotFoundError{Reason: "there is no token with the id " + string(c.EndedToken)}
-	}
 	change := systemgroup.EncodeAccessChange(c)
-	if change.Authority, err = r.nextAuthority(ctx, t, c); err != nil {
+	var refusal error
+	if c.EndedToken != "" && t.AccessPolicy.FindToken(c.EndedToken) == nil {
+		refusal = &api.NotFoundError{Reason: "there is no token with the id " + string(c.EndedToken)}
+	} else {
+		change.Authority, refusal = r.nextAuthority(ctx, t, c)
+	}
+	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ChangeAccess{ChangeAccess: change}}
+	return r.changeOnce(ctx, cmd, refusal)
+}
+
+// changeOnce is changeAllNodes for the first command of a request. It adds the access.IdempotencyKey of ctx to cmd,
+// if the cluster's format has such keys.
+//
+// refusal is why this node would refuse the request, or nil. A retry must not be refused for what its own first
+// attempt has changed, so the system group is still asked whether it knows the key.
+func (r *Router) changeOnce(ctx context.Context, cmd *shardpb.SystemCommand, refusal error) ([]string, error) {
+	key := access.IdempotencyKeyOf(ctx)
+	if key != nil && key.Refusal != nil {
+		refusal = key.Refusal
+	}
+	if key == nil || r.Topology().ClusterFormat < systemgroup.IdempotencyFormat {
+		if refusal != nil {
+			return nil, refusal
+		}
+		return r.changeAllNodes(ctx, cmd)
+	}
+	cmd.Format = systemgroup.IdempotencyFormat
+	cmd.IdempotencyKey = &shardpb.SystemKey{
+		Hash: key.Hash, BodyHash: key.BodyHash, Seed: key.Seed, LookUpOnly: refusal != nil,
+	}
+	applied, err := r.applySystemCommand(ctx, cmd)
+	if _, isUnknown := errors.AsType[*api.NotFoundError](err); isUnknown && refusal != nil {
+		return nil, refusal
+	}
+	if err != nil {
 		return nil, err
 	}
-	return r.changeAllNodes(ctx, &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ChangeAccess{ChangeAccess: change}})
+	key.First = systemgroup.DecodeFirstAttempt(applied.First)
+	return r.awaitAdoption(ctx, applied.Index), nil
 }
 
 // changeAllNodes has the system group apply a command, and returns the names of the nodes that

@@ -17,27 +17,38 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// RotateLeaseKey implements the Service of the REST API.
+// RotateLeaseKey implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) RotateLeaseKey(ctx context.Context, grace time.Duration) (nodes []string, err error) {
 	t := r.Topology()
 	longest, err := r.longestTTL(ctx)
 	if err != nil {
 		return nil, err
 	}
+	var refusal error
 	if ttl := time.Duration(longest.GetTtlMs()) * time.Millisecond; grace < ttl {
-		return nil, &api.InvalidError{Field: "grace", Reason: fmt.Sprintf("must be at least %v, the TTL of the lease %v: its holder may not hear of the new key sooner", ttl, lease.IDFromBytes(longest.Lease))}
+		const reason = "must be at least %v, the TTL of the lease %v: its holder may not hear of the new key sooner"
+		refusal = &api.InvalidError{Field: "grace", Reason: fmt.Sprintf(reason, ttl, lease.IDFromBytes(longest.Lease))}
 	}
 	rotation := &shardpb.RotateLeaseKey{Number: t.LeaseKeys.Newest.Number + 1, Secret: systemgroup.NewLeaseKey(r.core.RandomSource), GraceMs: grace.Milliseconds()}
 	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_RotateLeaseKey{RotateLeaseKey: rotation}}
-	if nodes, err = r.changeAllNodes(ctx, cmd); err != nil {
+	if nodes, err = r.changeOnce(ctx, cmd, refusal); err != nil {
 		return nil, err
 	}
 	// A lease with a longer TTL may have been made with the old key meanwhile.
-	if longest, err = r.longestTTL(ctx); err != nil || longest.GetTtlMs() <= rotation.GraceMs {
+	if longest, err = r.longestTTL(ctx); err != nil {
 		return nodes, err
 	}
-	rotation.GraceMs = longest.TtlMs
-	return r.changeAllNodes(ctx, cmd)
+	// With a key, the second command is sent even if it extends nothing. It marks the rotation as complete, so that a
+	// retry does not keep the old key for the sake of leases that were made with the new one.
+	rotation.FinalGrace = cmd.IdempotencyKey != nil
+	if longest.GetTtlMs() > rotation.GraceMs {
+		rotation.GraceMs = longest.TtlMs
+		return r.changeAllNodes(ctx, cmd)
+	}
+	if rotation.FinalGrace {
+		_, err = r.applySystemCommand(ctx, cmd)
+	}
+	return nodes, err
 }
 
 // LongestTTL returns the id and the TTL of the lease with the longest one, or nil if there is

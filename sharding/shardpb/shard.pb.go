@@ -2872,11 +2872,12 @@ type SystemCommand struct {
 	//	*SystemCommand_ForgetLeaseKey
 	//	*SystemCommand_ShortenGrantPause
 	//	*SystemCommand_RaiseLongestTtl
-	Op            isSystemCommand_Op `protobuf_oneof:"op"`
-	AtUnixMs      int64              `protobuf:"varint,20,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // shown to people, not used for decisions
-	Format        uint64             `protobuf:"varint,21,opt,name=format,proto3" json:"format,omitempty"`                       // as in lockd.lease.v1.Command
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Op             isSystemCommand_Op `protobuf_oneof:"op"`
+	AtUnixMs       int64              `protobuf:"varint,20,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`                // the sender's wall clock; no decision about locks depends on it
+	Format         uint64             `protobuf:"varint,21,opt,name=format,proto3" json:"format,omitempty"`                                      // as in lockd.lease.v1.Command
+	IdempotencyKey *SystemKey         `protobuf:"bytes,22,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // since format 6; only with ChangeAccess and RotateLeaseKey
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SystemCommand) Reset() {
@@ -3083,6 +3084,13 @@ func (x *SystemCommand) GetFormat() uint64 {
 	return 0
 }
 
+func (x *SystemCommand) GetIdempotencyKey() *SystemKey {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return nil
+}
+
 type isSystemCommand_Op interface {
 	isSystemCommand_Op()
 }
@@ -3189,6 +3197,229 @@ func (*SystemCommand_ShortenGrantPause) isSystemCommand_Op() {}
 
 func (*SystemCommand_RaiseLongestTtl) isSystemCommand_Op() {}
 
+// SystemKey makes a command take effect once.
+type SystemKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	BodyHash      []byte                 `protobuf:"bytes,2,opt,name=body_hash,json=bodyHash,proto3" json:"body_hash,omitempty"`
+	Seed          []byte                 `protobuf:"bytes,3,opt,name=seed,proto3" json:"seed,omitempty"`                                  // random; a part of what the secret of a new token or invitation is derived from
+	LookUpOnly    bool                   `protobuf:"varint,4,opt,name=look_up_only,json=lookUpOnly,proto3" json:"look_up_only,omitempty"` // if the key is unknown, the command is refused with not_found
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SystemKey) Reset() {
+	*x = SystemKey{}
+	mi := &file_shard_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SystemKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SystemKey) ProtoMessage() {}
+
+func (x *SystemKey) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
+func (*SystemKey) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *SystemKey) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *SystemKey) GetBodyHash() []byte {
+	if x != nil {
+		return x.BodyHash
+	}
+	return nil
+}
+
+func (x *SystemKey) GetSeed() []byte {
+	if x != nil {
+		return x.Seed
+	}
+	return nil
+}
+
+func (x *SystemKey) GetLookUpOnly() bool {
+	if x != nil {
+		return x.LookUpOnly
+	}
+	return false
+}
+
+// IdempotencyRecord remembers a command with a SystemKey that took effect.
+type IdempotencyRecord struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Hash            []byte                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	BodyHash        []byte                 `protobuf:"bytes,2,opt,name=body_hash,json=bodyHash,proto3" json:"body_hash,omitempty"`
+	Seed            []byte                 `protobuf:"bytes,3,opt,name=seed,proto3" json:"seed,omitempty"`
+	AtUnixMs        int64                  `protobuf:"varint,4,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	Token           string                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`                                               // id of the token that it created
+	Invitation      []byte                 `protobuf:"bytes,6,opt,name=invitation,proto3" json:"invitation,omitempty"`                                     // hash of the invitation that it created
+	PendingLeaseKey uint64                 `protobuf:"varint,7,opt,name=pending_lease_key,json=pendingLeaseKey,proto3" json:"pending_lease_key,omitempty"` // number of the lease key that it created, until RotateLeaseKey.final_grace
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *IdempotencyRecord) Reset() {
+	*x = IdempotencyRecord{}
+	mi := &file_shard_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdempotencyRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdempotencyRecord) ProtoMessage() {}
+
+func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
+func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *IdempotencyRecord) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *IdempotencyRecord) GetBodyHash() []byte {
+	if x != nil {
+		return x.BodyHash
+	}
+	return nil
+}
+
+func (x *IdempotencyRecord) GetSeed() []byte {
+	if x != nil {
+		return x.Seed
+	}
+	return nil
+}
+
+func (x *IdempotencyRecord) GetAtUnixMs() int64 {
+	if x != nil {
+		return x.AtUnixMs
+	}
+	return 0
+}
+
+func (x *IdempotencyRecord) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *IdempotencyRecord) GetInvitation() []byte {
+	if x != nil {
+		return x.Invitation
+	}
+	return nil
+}
+
+func (x *IdempotencyRecord) GetPendingLeaseKey() uint64 {
+	if x != nil {
+		return x.PendingLeaseKey
+	}
+	return 0
+}
+
+// FirstAttempt is the result of a command whose SystemKey is remembered.
+type FirstAttempt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seed          []byte                 `protobuf:"bytes,1,opt,name=seed,proto3" json:"seed,omitempty"`
+	Token         *AccessToken           `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`           // as it is now
+	Invitation    *Invitation            `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"` // as it is now
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FirstAttempt) Reset() {
+	*x = FirstAttempt{}
+	mi := &file_shard_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FirstAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FirstAttempt) ProtoMessage() {}
+
+func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
+func (*FirstAttempt) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *FirstAttempt) GetSeed() []byte {
+	if x != nil {
+		return x.Seed
+	}
+	return nil
+}
+
+func (x *FirstAttempt) GetToken() *AccessToken {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *FirstAttempt) GetInvitation() *Invitation {
+	if x != nil {
+		return x.Invitation
+	}
+	return nil
+}
+
 // Bootstrap creates the cluster. Only the first one in the log takes effect.
 type Bootstrap struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -3213,7 +3444,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3225,7 +3456,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3238,7 +3469,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -3347,7 +3578,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3590,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3603,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -3423,7 +3654,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3666,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3679,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -3484,7 +3715,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3727,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3740,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -3538,7 +3769,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3781,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3794,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -3589,17 +3820,20 @@ func (x *LeaseKey) GetGraceMs() int64 {
 
 // RotateLeaseKey replaces SystemState.secret. Doing it twice has no further effect.
 type RotateLeaseKey struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // of the new key; refused unless it is the next one
-	Secret        []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	GraceMs       int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // of the replaced key
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Number  uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // of the new key; refused unless it is the next one
+	Secret  []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	GraceMs int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // of the replaced key
+	// Since format 6, with an idempotency key: this is the second command of the rotation. The first
+	// such command may extend the grace, and later ones change nothing.
+	FinalGrace    bool `protobuf:"varint,4,opt,name=final_grace,json=finalGrace,proto3" json:"final_grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3611,7 +3845,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3624,7 +3858,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -3648,6 +3882,13 @@ func (x *RotateLeaseKey) GetGraceMs() int64 {
 	return 0
 }
 
+func (x *RotateLeaseKey) GetFinalGrace() bool {
+	if x != nil {
+		return x.FinalGrace
+	}
+	return false
+}
+
 // ForgetLeaseKey ends the grace of an old key. Only the system group's leader proposes it.
 type ForgetLeaseKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3658,7 +3899,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3670,7 +3911,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3683,7 +3924,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -3705,7 +3946,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3958,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3971,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Access) GetSecured() bool {
@@ -3768,7 +4009,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3780,7 +4021,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3793,7 +4034,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AccessToken) GetId() string {
@@ -3849,7 +4090,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4102,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4115,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -3908,7 +4149,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3920,7 +4161,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3933,7 +4174,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -3996,7 +4237,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4008,7 +4249,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4021,7 +4262,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -4051,7 +4292,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4063,7 +4304,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4076,7 +4317,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -4131,7 +4372,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4143,7 +4384,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4156,7 +4397,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -4244,7 +4485,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4497,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4510,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Node) GetId() uint64 {
@@ -4377,7 +4618,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4630,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4643,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -4446,7 +4687,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +4699,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +4712,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -4506,7 +4747,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4518,7 +4759,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4531,7 +4772,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -4558,7 +4799,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4570,7 +4811,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4583,7 +4824,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -4630,7 +4871,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +4883,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +4896,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Change) GetId() uint64 {
@@ -4836,7 +5077,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4848,7 +5089,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4861,7 +5102,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -4884,7 +5125,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4896,7 +5137,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4909,7 +5150,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -4950,7 +5191,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4962,7 +5203,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4975,7 +5216,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -4996,7 +5237,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5008,7 +5249,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5021,7 +5262,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5048,7 +5289,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5301,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5314,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5101,7 +5342,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5113,7 +5354,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5126,7 +5367,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5201,7 +5442,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5454,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5467,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5251,7 +5492,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5263,7 +5504,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5276,7 +5517,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5325,7 +5566,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5337,7 +5578,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5350,7 +5591,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -5369,38 +5610,39 @@ func (x *RingSegment) GetGroup() uint64 {
 
 // SystemState is a snapshot of the system group.
 type SystemState struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Cluster        string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Secret         []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	Epoch          uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Groups         []*Group               `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"` // by group
-	Nodes          []*Node                `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`   // by id
-	RingSegments   []*RingSegment         `protobuf:"bytes,6,rep,name=ring_segments,json=ringSegments,proto3" json:"ring_segments,omitempty"`
-	Changes        []*Change              `protobuf:"bytes,7,rep,name=changes,proto3" json:"changes,omitempty"` // by id
-	Moves          []*Move                `protobuf:"bytes,8,rep,name=moves,proto3" json:"moves,omitempty"`     // under way, by number
-	LastGroup      uint64                 `protobuf:"varint,9,opt,name=last_group,json=lastGroup,proto3" json:"last_group,omitempty"`
-	Index          uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`  // of the last entry that changed the state
-	System         *Group                 `protobuf:"bytes,11,opt,name=system,proto3" json:"system,omitempty"` // the system group itself
-	Removed        []*Node                `protobuf:"bytes,12,rep,name=removed,proto3" json:"removed,omitempty"`
-	LastNode       uint64                 `protobuf:"varint,13,opt,name=last_node,json=lastNode,proto3" json:"last_node,omitempty"`
-	Replication    uint32                 `protobuf:"varint,14,opt,name=replication,proto3" json:"replication,omitempty"`
-	Format         uint64                 `protobuf:"varint,15,opt,name=format,proto3" json:"format,omitempty"` // the newest that all nodes support; it never decreases
-	Access         *Access                `protobuf:"bytes,16,opt,name=access,proto3" json:"access,omitempty"`
-	LeaseKey       uint64                 `protobuf:"varint,17,opt,name=lease_key,json=leaseKey,proto3" json:"lease_key,omitempty"`              // number of secret; the first key of a cluster has 0
-	OldLeaseKeys   []*LeaseKey            `protobuf:"bytes,18,rep,name=old_lease_keys,json=oldLeaseKeys,proto3" json:"old_lease_keys,omitempty"` // by number
-	Authorities    []*Authority           `protobuf:"bytes,20,rep,name=authorities,proto3" json:"authorities,omitempty"`                         // the first one signs; the others are trusted until all nodes have its certificates
-	Invitations    []*Invitation          `protobuf:"bytes,21,rep,name=invitations,proto3" json:"invitations,omitempty"`
-	Encrypted      bool                   `protobuf:"varint,22,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // all nodes have certificates, and refuse connections without TLS
-	GrantPauses    []*GrantPause          `protobuf:"bytes,30,rep,name=grant_pauses,json=grantPauses,proto3" json:"grant_pauses,omitempty"`
-	LongestTtlMs   int64                  `protobuf:"varint,31,opt,name=longest_ttl_ms,json=longestTtlMs,proto3" json:"longest_ttl_ms,omitempty"` // no lease has ever had a longer TTL, if counted_all_ttls is set
-	CountedAllTtls bool                   `protobuf:"varint,32,opt,name=counted_all_ttls,json=countedAllTtls,proto3" json:"counted_all_ttls,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Cluster            string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Secret             []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Epoch              uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Groups             []*Group               `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"` // by group
+	Nodes              []*Node                `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`   // by id
+	RingSegments       []*RingSegment         `protobuf:"bytes,6,rep,name=ring_segments,json=ringSegments,proto3" json:"ring_segments,omitempty"`
+	Changes            []*Change              `protobuf:"bytes,7,rep,name=changes,proto3" json:"changes,omitempty"` // by id
+	Moves              []*Move                `protobuf:"bytes,8,rep,name=moves,proto3" json:"moves,omitempty"`     // under way, by number
+	LastGroup          uint64                 `protobuf:"varint,9,opt,name=last_group,json=lastGroup,proto3" json:"last_group,omitempty"`
+	Index              uint64                 `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`  // of the last entry that changed the state
+	System             *Group                 `protobuf:"bytes,11,opt,name=system,proto3" json:"system,omitempty"` // the system group itself
+	Removed            []*Node                `protobuf:"bytes,12,rep,name=removed,proto3" json:"removed,omitempty"`
+	LastNode           uint64                 `protobuf:"varint,13,opt,name=last_node,json=lastNode,proto3" json:"last_node,omitempty"`
+	Replication        uint32                 `protobuf:"varint,14,opt,name=replication,proto3" json:"replication,omitempty"`
+	Format             uint64                 `protobuf:"varint,15,opt,name=format,proto3" json:"format,omitempty"` // the newest that all nodes support; it never decreases
+	Access             *Access                `protobuf:"bytes,16,opt,name=access,proto3" json:"access,omitempty"`
+	LeaseKey           uint64                 `protobuf:"varint,17,opt,name=lease_key,json=leaseKey,proto3" json:"lease_key,omitempty"`              // number of secret; the first key of a cluster has 0
+	OldLeaseKeys       []*LeaseKey            `protobuf:"bytes,18,rep,name=old_lease_keys,json=oldLeaseKeys,proto3" json:"old_lease_keys,omitempty"` // by number
+	Authorities        []*Authority           `protobuf:"bytes,20,rep,name=authorities,proto3" json:"authorities,omitempty"`                         // the first one signs; the others are trusted until all nodes have its certificates
+	Invitations        []*Invitation          `protobuf:"bytes,21,rep,name=invitations,proto3" json:"invitations,omitempty"`
+	Encrypted          bool                   `protobuf:"varint,22,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // all nodes have certificates, and refuse connections without TLS
+	GrantPauses        []*GrantPause          `protobuf:"bytes,30,rep,name=grant_pauses,json=grantPauses,proto3" json:"grant_pauses,omitempty"`
+	LongestTtlMs       int64                  `protobuf:"varint,31,opt,name=longest_ttl_ms,json=longestTtlMs,proto3" json:"longest_ttl_ms,omitempty"` // no lease has ever had a longer TTL, if counted_all_ttls is set
+	CountedAllTtls     bool                   `protobuf:"varint,32,opt,name=counted_all_ttls,json=countedAllTtls,proto3" json:"counted_all_ttls,omitempty"`
+	IdempotencyRecords []*IdempotencyRecord   `protobuf:"bytes,23,rep,name=idempotency_records,json=idempotencyRecords,proto3" json:"idempotency_records,omitempty"` // since format 6; not in backups
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5412,7 +5654,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5425,7 +5667,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -5596,6 +5838,13 @@ func (x *SystemState) GetCountedAllTtls() bool {
 	return false
 }
 
+func (x *SystemState) GetIdempotencyRecords() []*IdempotencyRecord {
+	if x != nil {
+		return x.IdempotencyRecords
+	}
+	return nil
+}
+
 // SystemApplied is the result of an entry of the system group.
 type SystemApplied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5604,13 +5853,14 @@ type SystemApplied struct {
 	RefusalCode   string                 `protobuf:"bytes,3,opt,name=refusal_code,json=refusalCode,proto3" json:"refusal_code,omitempty"` // code of the refusal, as clients get it
 	Node          uint64                 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`                                 // AddNode
 	Index         uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`                               // ChangeAccess: that of the entry
+	First         *FirstAttempt          `protobuf:"bytes,6,opt,name=first,proto3" json:"first,omitempty"`                                // since format 6: the command is a retry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5622,7 +5872,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5635,7 +5885,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -5673,6 +5923,13 @@ func (x *SystemApplied) GetIndex() uint64 {
 	return 0
 }
 
+func (x *SystemApplied) GetFirst() *FirstAttempt {
+	if x != nil {
+		return x.First
+	}
+	return nil
+}
+
 // ChangesQuery requests the changes and moves from the system group's leader.
 type ChangesQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5682,7 +5939,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +5951,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +5964,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 type Changes struct {
@@ -5723,7 +5980,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5992,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +6005,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -5798,7 +6055,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5810,7 +6067,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5823,7 +6080,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -5860,7 +6117,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5872,7 +6129,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +6142,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -5937,7 +6194,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6206,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6219,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6011,7 +6268,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6023,7 +6280,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6036,7 +6293,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 type ChangeMember struct {
@@ -6053,7 +6310,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6065,7 +6322,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6078,7 +6335,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6141,7 +6398,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6153,7 +6410,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6166,7 +6423,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6235,7 +6492,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6504,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6517,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6282,7 +6539,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6294,7 +6551,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6307,7 +6564,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -6335,7 +6592,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6604,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6617,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -6395,7 +6652,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6664,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6677,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -6449,7 +6706,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6461,7 +6718,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6474,7 +6731,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -6520,7 +6777,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +6789,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +6802,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -6586,7 +6843,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6598,7 +6855,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6611,7 +6868,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -6639,7 +6896,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6651,7 +6908,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6664,7 +6921,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -6848,7 +7105,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x04 \x01(\tR\x04lock\"\xf3\t\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\"\xba\n" +
+	"\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
 	"\rregister_node\x18\x02 \x01(\v2\x1f.lockd.sharding.v1.RegisterNodeH\x00R\fregisterNode\x12C\n" +
@@ -6873,8 +7131,32 @@ const file_shard_proto_rawDesc = "" +
 	"\x11raise_longest_ttl\x18\x1f \x01(\v2\".lockd.sharding.v1.RaiseLongestTTLH\x00R\x0fraiseLongestTtl\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x14 \x01(\x03R\batUnixMs\x12\x16\n" +
-	"\x06format\x18\x15 \x01(\x04R\x06formatB\x04\n" +
-	"\x02op\"\xa6\x04\n" +
+	"\x06format\x18\x15 \x01(\x04R\x06format\x12E\n" +
+	"\x0fidempotency_key\x18\x16 \x01(\v2\x1c.lockd.sharding.v1.SystemKeyR\x0eidempotencyKeyB\x04\n" +
+	"\x02op\"r\n" +
+	"\tSystemKey\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
+	"\tbody_hash\x18\x02 \x01(\fR\bbodyHash\x12\x12\n" +
+	"\x04seed\x18\x03 \x01(\fR\x04seed\x12 \n" +
+	"\flook_up_only\x18\x04 \x01(\bR\n" +
+	"lookUpOnly\"\xd8\x01\n" +
+	"\x11IdempotencyRecord\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
+	"\tbody_hash\x18\x02 \x01(\fR\bbodyHash\x12\x12\n" +
+	"\x04seed\x18\x03 \x01(\fR\x04seed\x12\x1c\n" +
+	"\n" +
+	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\x12\x14\n" +
+	"\x05token\x18\x05 \x01(\tR\x05token\x12\x1e\n" +
+	"\n" +
+	"invitation\x18\x06 \x01(\fR\n" +
+	"invitation\x12*\n" +
+	"\x11pending_lease_key\x18\a \x01(\x04R\x0fpendingLeaseKey\"\x97\x01\n" +
+	"\fFirstAttempt\x12\x12\n" +
+	"\x04seed\x18\x01 \x01(\fR\x04seed\x124\n" +
+	"\x05token\x18\x02 \x01(\v2\x1e.lockd.sharding.v1.AccessTokenR\x05token\x12=\n" +
+	"\n" +
+	"invitation\x18\x03 \x01(\v2\x1d.lockd.sharding.v1.InvitationR\n" +
+	"invitation\"\xa6\x04\n" +
 	"\tBootstrap\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x120\n" +
@@ -6907,11 +7189,13 @@ const file_shard_proto_rawDesc = "" +
 	"\bLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
-	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\"[\n" +
+	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\"|\n" +
 	"\x0eRotateLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
-	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\"(\n" +
+	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\x12\x1f\n" +
+	"\vfinal_grace\x18\x04 \x01(\bR\n" +
+	"finalGrace\"(\n" +
 	"\x0eForgetLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x92\x01\n" +
 	"\x06Access\x12\x18\n" +
@@ -7059,7 +7343,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\"@\n" +
 	"\vRingSegment\x12\x1b\n" +
 	"\tlast_hash\x18\x01 \x01(\x06R\blastHash\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\x04R\x05group\"\x94\b\n" +
+	"\x05group\x18\x02 \x01(\x04R\x05group\"\xeb\b\n" +
 	"\vSystemState\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x14\n" +
@@ -7086,13 +7370,15 @@ const file_shard_proto_rawDesc = "" +
 	"\tencrypted\x18\x16 \x01(\bR\tencrypted\x12@\n" +
 	"\fgrant_pauses\x18\x1e \x03(\v2\x1d.lockd.sharding.v1.GrantPauseR\vgrantPauses\x12$\n" +
 	"\x0elongest_ttl_ms\x18\x1f \x01(\x03R\flongestTtlMs\x12(\n" +
-	"\x10counted_all_ttls\x18  \x01(\bR\x0ecountedAllTtls\"\x8e\x01\n" +
+	"\x10counted_all_ttls\x18  \x01(\bR\x0ecountedAllTtls\x12U\n" +
+	"\x13idempotency_records\x18\x17 \x03(\v2$.lockd.sharding.v1.IdempotencyRecordR\x12idempotencyRecords\"\xc5\x01\n" +
 	"\rSystemApplied\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\x04R\x06change\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12!\n" +
 	"\frefusal_code\x18\x03 \x01(\tR\vrefusalCode\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\x04R\x04node\x12\x14\n" +
-	"\x05index\x18\x05 \x01(\x04R\x05index\"\x0e\n" +
+	"\x05index\x18\x05 \x01(\x04R\x05index\x125\n" +
+	"\x05first\x18\x06 \x01(\v2\x1f.lockd.sharding.v1.FirstAttemptR\x05first\"\x0e\n" +
 	"\fChangesQuery\"\xcb\x01\n" +
 	"\aChanges\x123\n" +
 	"\achanges\x18\x01 \x03(\v2\x19.lockd.sharding.v1.ChangeR\achanges\x12-\n" +
@@ -7246,7 +7532,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7285,63 +7571,66 @@ var file_shard_proto_goTypes = []any{
 	(*Deadlock)(nil),             // 34: lockd.sharding.v1.Deadlock
 	(*DeadlockedLease)(nil),      // 35: lockd.sharding.v1.DeadlockedLease
 	(*SystemCommand)(nil),        // 36: lockd.sharding.v1.SystemCommand
-	(*Bootstrap)(nil),            // 37: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),           // 38: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),    // 39: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),      // 40: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),             // 41: lockd.sharding.v1.LeaseKey
-	(*RotateLeaseKey)(nil),       // 42: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),       // 43: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),               // 44: lockd.sharding.v1.Access
-	(*AccessToken)(nil),          // 45: lockd.sharding.v1.AccessToken
-	(*AccessGrant)(nil),          // 46: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),         // 47: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),            // 48: lockd.sharding.v1.Authority
-	(*Invitation)(nil),           // 49: lockd.sharding.v1.Invitation
-	(*Group)(nil),                // 50: lockd.sharding.v1.Group
-	(*Node)(nil),                 // 51: lockd.sharding.v1.Node
-	(*AddNode)(nil),              // 52: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),         // 53: lockd.sharding.v1.PlaceReplica
-	(*RetireNode)(nil),           // 54: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 55: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 56: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 57: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 58: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 59: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 60: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 61: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 62: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 63: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 64: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 65: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 66: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 67: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 68: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 69: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 70: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 71: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 72: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 73: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 74: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 75: lockd.sharding.v1.Members
-	(*TransferLeaderQuery)(nil),  // 76: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 77: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 78: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 79: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 80: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 81: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 82: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 83: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 84: lockd.lease.v1.Command
-	(*leasepb.Result)(nil),       // 85: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 86: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 87: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 88: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 89: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 90: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 91: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 92: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 93: lockd.lease.v1.LostLock
+	(*SystemKey)(nil),            // 37: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),    // 38: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),         // 39: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),            // 40: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),           // 41: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),    // 42: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),      // 43: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),             // 44: lockd.sharding.v1.LeaseKey
+	(*RotateLeaseKey)(nil),       // 45: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),       // 46: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),               // 47: lockd.sharding.v1.Access
+	(*AccessToken)(nil),          // 48: lockd.sharding.v1.AccessToken
+	(*AccessGrant)(nil),          // 49: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),         // 50: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),            // 51: lockd.sharding.v1.Authority
+	(*Invitation)(nil),           // 52: lockd.sharding.v1.Invitation
+	(*Group)(nil),                // 53: lockd.sharding.v1.Group
+	(*Node)(nil),                 // 54: lockd.sharding.v1.Node
+	(*AddNode)(nil),              // 55: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),         // 56: lockd.sharding.v1.PlaceReplica
+	(*RetireNode)(nil),           // 57: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),         // 58: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),               // 59: lockd.sharding.v1.Change
+	(*QueueChange)(nil),          // 60: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),       // 61: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),         // 62: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),            // 63: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),            // 64: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                 // 65: lockd.sharding.v1.Move
+	(*OpenMove)(nil),             // 66: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),              // 67: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),          // 68: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),          // 69: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),        // 70: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),         // 71: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),              // 72: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),          // 73: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),            // 74: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),      // 75: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),         // 76: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),         // 77: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),              // 78: lockd.sharding.v1.Members
+	(*TransferLeaderQuery)(nil),  // 79: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),           // 80: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                // 81: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),   // 82: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),        // 83: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),          // 84: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),          // 85: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),       // 86: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 87: lockd.lease.v1.Command
+	(*leasepb.Result)(nil),       // 88: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 89: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 90: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 91: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 92: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 93: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 94: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 95: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 96: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
 	11,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -7352,122 +7641,127 @@ var file_shard_proto_depIdxs = []int32{
 	17,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
 	18,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
 	19,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	68,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	79,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	77,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	76,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	73,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	74,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	81,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	71,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	82,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	80,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	79,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	76,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	77,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	84,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
 	12,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
 	14,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	9,   // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	52,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	55,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
 	20,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
 	21,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	84,  // 22: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	87,  // 22: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
 	29,  // 23: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	85,  // 24: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	88,  // 24: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
 	30,  // 25: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	86,  // 26: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	87,  // 27: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	89,  // 26: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	90,  // 27: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
 	32,  // 28: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	67,  // 29: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	70,  // 29: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
 	25,  // 30: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
 	26,  // 31: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	69,  // 32: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	80,  // 33: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	78,  // 34: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	75,  // 35: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	82,  // 36: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	72,  // 32: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	83,  // 33: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	81,  // 34: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	78,  // 35: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	85,  // 36: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
 	24,  // 37: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
 	10,  // 38: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
 	33,  // 39: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	88,  // 40: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	91,  // 40: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
 	0,   // 41: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	89,  // 42: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	90,  // 43: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	92,  // 42: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	93,  // 43: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
 	27,  // 44: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
 	28,  // 45: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	91,  // 46: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	92,  // 47: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	94,  // 46: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	95,  // 47: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
 	1,   // 48: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
 	31,  // 49: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
 	2,   // 50: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	93,  // 51: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	86,  // 52: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	87,  // 53: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	91,  // 54: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	96,  // 51: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	89,  // 52: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	90,  // 53: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	94,  // 54: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
 	34,  // 55: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
 	35,  // 56: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	37,  // 57: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	55,  // 58: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	57,  // 59: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	58,  // 60: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	60,  // 61: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	61,  // 62: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	63,  // 63: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	64,  // 64: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	59,  // 65: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	52,  // 66: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	53,  // 67: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	54,  // 68: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	47,  // 69: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	42,  // 70: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	43,  // 71: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	39,  // 72: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	40,  // 73: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	50,  // 74: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	51,  // 75: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	62,  // 76: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	44,  // 77: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	41,  // 78: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	48,  // 79: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	91,  // 80: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	45,  // 81: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	46,  // 82: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	45,  // 83: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	46,  // 84: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	48,  // 85: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	49,  // 86: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	91,  // 87: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	51,  // 88: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	51,  // 89: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 90: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 91: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	56,  // 92: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 93: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	50,  // 94: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	91,  // 95: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 96: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	62,  // 97: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 98: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	50,  // 99: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	51,  // 100: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	65,  // 101: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	56,  // 102: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	62,  // 103: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	50,  // 104: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	51,  // 105: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	44,  // 106: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	41,  // 107: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	48,  // 108: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	49,  // 109: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	38,  // 110: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	56,  // 111: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	62,  // 112: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	50,  // 113: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	51,  // 114: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	51,  // 115: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	91,  // 116: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	91,  // 117: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 118: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	119, // [119:119] is the sub-list for method output_type
-	119, // [119:119] is the sub-list for method input_type
-	119, // [119:119] is the sub-list for extension type_name
-	119, // [119:119] is the sub-list for extension extendee
-	0,   // [0:119] is the sub-list for field type_name
+	40,  // 57: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	58,  // 58: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	60,  // 59: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	61,  // 60: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	63,  // 61: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	64,  // 62: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	66,  // 63: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	67,  // 64: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	62,  // 65: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	55,  // 66: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	56,  // 67: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	57,  // 68: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	50,  // 69: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	45,  // 70: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	46,  // 71: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	42,  // 72: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	43,  // 73: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	37,  // 74: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	48,  // 75: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	52,  // 76: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	53,  // 77: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	54,  // 78: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	65,  // 79: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	47,  // 80: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	44,  // 81: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	51,  // 82: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	94,  // 83: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	48,  // 84: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	49,  // 85: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	48,  // 86: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	49,  // 87: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	51,  // 88: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	52,  // 89: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	94,  // 90: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	54,  // 91: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	54,  // 92: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 93: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 94: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	59,  // 95: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 96: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	53,  // 97: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	94,  // 98: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 99: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	65,  // 100: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 101: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	53,  // 102: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	54,  // 103: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	68,  // 104: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	59,  // 105: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	65,  // 106: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	53,  // 107: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	54,  // 108: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	47,  // 109: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	44,  // 110: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	51,  // 111: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	52,  // 112: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	41,  // 113: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	38,  // 114: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	39,  // 115: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	59,  // 116: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	65,  // 117: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	53,  // 118: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	54,  // 119: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	54,  // 120: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	94,  // 121: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	94,  // 122: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 123: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	124, // [124:124] is the sub-list for method output_type
+	124, // [124:124] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -7545,7 +7839,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   77,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -9,10 +9,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
+	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -92,6 +94,11 @@ func writeSystemFormat(t *testing.T) {
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_ForgetLeaseKey{ForgetLeaseKey: &shardpb.ForgetLeaseKey{Number: 0}}}))
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_ShortenGrantPause{ShortenGrantPause: &shardpb.ShortenGrantPause{Number: firstGrantPause}}}))
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: &shardpb.RaiseLongestTTL{TtlMs: 1, CountedAll: true}}}))
+
+	_, token := testToken(1, "ci", "read")
+	for _, at := range []time.Duration{0, time.Minute} { // the second one is a retry
+		c.entry(shardpb.MustMarshal(keyedChange("token", at, access.Change{NewToken: token})))
+	}
 
 	kinds := make(map[string]bool)
 	var log strings.Builder

@@ -85,7 +85,7 @@ func (s *StateMachine) Apply(_ time.Duration, e consensus.Entry) any {
 	if s.State.Cluster == "" && cmd.GetBootstrap() == nil {
 		return refusedResult("", "the cluster is not bootstrapped yet")
 	}
-	applied := s.applyCommand(e.Index, cmd)
+	applied := s.applyOnce(e.Index, cmd)
 	if applied.Refused == "" {
 		s.State.Index = e.Index
 		s.retireAuthorities()

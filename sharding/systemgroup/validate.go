@@ -13,6 +13,9 @@ import (
 // validateSystem returns an error if a command of the system group is invalid. The node
 // that receives a command refuses it, and so does every replica that finds it in the log.
 func validateSystem(cmd *shardpb.SystemCommand) error {
+	if err := validateIdempotencyKey(cmd); err != nil {
+		return err
+	}
 	switch op := cmd.Op.(type) {
 	case *shardpb.SystemCommand_Bootstrap:
 		return validateBootstrap(op.Bootstrap)
