@@ -924,10 +924,11 @@ paths:
       x-lockd-needs: admin
       summary: Make a token.
       description: Of an open cluster, tokens and rules are changed only through `admin.sock` in a node's data directory.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/TokenRequest"}}}}
       responses:
         "201":
-          description: The token. No other answer ever has it.
+          description: The token. Only a retry with the same `Idempotency-Key` gets it again.
           headers: {Location: {$ref: "#/components/headers/TokenLocation"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/NewToken"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
@@ -947,6 +948,7 @@ paths:
       x-lockd-needs: admin
       summary: Revoke a token.
       description: Its waiting requests and event streams end. Its leases end with their TTL.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
           description: The nodes that refuse the token from now on. A node that is missing could not be reached.
@@ -968,6 +970,7 @@ paths:
       operationId: rotateToken
       x-lockd-needs: admin
       summary: Replace a token by a new one with the same name and rules.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
         "201":
@@ -996,6 +999,7 @@ paths:
       operationId: putGrant
       x-lockd-needs: admin
       summary: Replace the rules of a name that callers prove without a token.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/GrantRequest"}}}}
       responses:
         "200":
@@ -1020,6 +1024,7 @@ paths:
         Secrets proven with the old key are accepted for `grace`, and each keepalive with one answers the new `lease`. `grace`
         must be as long as the longest TTL of a lease. After it, nodes forget the old key. Up to 10 old keys are accepted at
         the same time.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
         "200":
@@ -1042,6 +1047,7 @@ paths:
       x-lockd-needs: admin
       summary: Make an open cluster ask every caller for a rule, for good.
       description: Answered only through `admin.sock` in a node's data directory.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
           description: The cluster is secured.
@@ -1061,10 +1067,11 @@ paths:
       operationId: invite
       x-lockd-needs: admin
       summary: Make an invitation, with which a process becomes a node of a secured cluster.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/InvitationRequest"}}}}
       responses:
         "201":
-          description: The invitation. No other answer ever has it.
+          description: The invitation. Only a retry with the same `Idempotency-Key` gets it again.
           content: {application/json: {schema: {$ref: "#/components/schemas/Invitation"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -1083,6 +1090,7 @@ paths:
       x-lockd-needs: admin
       summary: Make a new authority for the certificates of the nodes.
       description: Nodes trust the old one until all of them have new certificates. Clients need the new `authorities`.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
           description: The new authority signs from now on.
@@ -1241,6 +1249,8 @@ components:
         mean, not by how they are spelled. A key belongs to a method, a path and a namespace: with another namespace it is
         another key. Make a new one for each thing that is to be done: two programs that send the same request with the same
         key are taken for one, and both are told that they hold the lock.
+        Under `/v1/access`, a retry gets the same token or invitation, or 409 if that is no longer valid. Another body gets
+        422. The secret is derived from the key and the `Authorization` header, so use a long random key.
       schema: {type: string}
     Limit: {name: limit, in: query, description: The size of the page., schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
     After: {name: after, in: query, description: The `next` of the page before., schema: {type: string, maxLength: 512}}
@@ -1285,7 +1295,8 @@ components:
       description: |
         What is asked for is not possible as the cluster is now. `would_lose_quorum`: a group would be left without a
         majority of replicas that are up. `too_few_nodes`: replicas would have no node to go to. `last_group`: namespaces
-        need at least one. `change_conflict`: a change that is queued or runs is the same or does the opposite.
+        need at least one. `change_conflict`: a change that is queued or runs is the same or does the opposite, or
+        the token or invitation that the Idempotency-Key created is no longer valid.
         `not_cancellable`: the change has ended, or cannot be undone safely any more. `cannot_lead`: the node has no replica
         of the group that could lead now. `still_up`: a group to be reset, or one of its lost nodes, is up. `detail` has
         the numbers.

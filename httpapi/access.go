@@ -2,9 +2,9 @@ package httpapi
 
 import (
 	"cmp"
-	"crypto/rand"
 	"errors"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -123,37 +123,50 @@ func (s *Server) createToken(x *requestContext, r *http.Request, req *createToke
 	case len(req.Rules) == 0:
 		return invalidField("rules", "is needed, with one rule at least")
 	}
-	t := &access.Token{Name: req.Name, Rules: access.Rules(req.Rules), ExpiresAt: time.Now().Add(time.Duration(cmp.Or(req.TTL, defaultTokenTTL)))}
-	return s.giveToken(x, r, t, access.Change{})
+	rules, ttl := access.Rules(req.Rules), time.Duration(cmp.Or(req.TTL, defaultTokenTTL))
+	once, err := x.newSecretRequest(r, append([]string{req.Name, ttl.String()}, rules.Strings()...)...)
+	if err != nil {
+		return err
+	}
+	t := &access.Token{Name: req.Name, Rules: rules, ExpiresAt: time.Now().Add(ttl)}
+	return s.giveToken(x, once, t, access.Change{})
 }
 
 // giveToken fills in a new token, makes it known to the cluster as a part of a change, and
 // answers with it.
-func (s *Server) giveToken(x *requestContext, r *http.Request, t *access.Token, c access.Change) error {
-	var random [access.TokenRandomBytes]byte
-	rand.Read(random[:]) // never fails (since Go 1.24)
-	text, id, hash := access.NewToken(random)
-	t.ID, t.Hash, t.MadeBy = id, hash, x.caller.Name
+func (s *Server) giveToken(x *requestContext, once *accessRequest, t *access.Token, c access.Change) error {
+	_, t.ID, t.Hash = access.NewToken([access.TokenRandomBytes]byte(once.secret()))
+	t.MadeBy = x.caller.Name
 	c.NewToken = t
 	x.auditedResult = tokenView(t) // also if the outcome is unknown
-	if _, err := s.service.ChangeAccess(r.Context(), c); err != nil {
+	if _, err := s.service.ChangeAccess(once.ctx, c); err != nil {
 		return err
 	}
-	x.Header()["Location"] = []string{tokenPath + "/" + string(id)}
+	if first := once.first(); first != nil {
+		t = first.Token
+	}
+	return x.replyToken(once, t)
+}
+
+// replyToken responds with the token that a request or its first attempt has created.
+func (x *requestContext) replyToken(once *accessRequest, t *access.Token) error {
+	text, _, _ := access.NewToken([access.TokenRandomBytes]byte(once.secret()))
+	x.auditedResult = tokenView(t)
+	x.Header()["Location"] = []string{tokenPath + "/" + string(t.ID)}
 	return x.replyJSON(http.StatusCreated, &api.NewAccessToken{Token: text, AccessToken: tokenView(t)})
 }
 
-// pathToken returns the token of a path.
+var errNoSuchToken error = &api.NotFoundError{
+	Reason: "there is no token with this id; the id is the part after lockd_, without the secret",
+}
+
+// pathToken returns the token of a path, or nil if there is none.
 func (s *Server) pathToken(x *requestContext, r *http.Request) (*access.Token, error) {
 	p, err := s.service.AccessPolicy(r.Context())
 	if err != nil {
 		return nil, err
 	}
-	t := p.FindToken(access.TokenID(x.pathVars[0]))
-	if t == nil {
-		return nil, &api.NotFoundError{Reason: "there is no token with this id; the id is the part after lockd_, without the secret"}
-	}
-	return t, nil
+	return p.FindToken(access.TokenID(x.pathVars[0])), nil
 }
 
 // decodeGrace reads the body of a request that replaces a token or the lease key.
@@ -174,22 +187,41 @@ func (s *Server) rotateToken(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	once, err := x.newSecretRequest(r, grace.String())
+	if err != nil {
+		return err
+	}
 	old, err := s.pathToken(x, r)
 	if err != nil {
 		return err
 	}
+	if old == nil {
+		if _, err := s.refuseUnlessRetry(once, errNoSuchToken); err != nil {
+			return err
+		}
+		return x.replyToken(once, once.first().Token)
+	}
 	now := time.Now()
-	return s.giveToken(x, r, &access.Token{Name: old.Name, Rules: old.Rules, ExpiresAt: now.Add(time.Duration(defaultTokenTTL))},
-		access.Change{EndedToken: old.ID, EndsAt: now.Add(grace)})
+	t := &access.Token{Name: old.Name, Rules: old.Rules, ExpiresAt: now.Add(time.Duration(defaultTokenTTL))}
+	return s.giveToken(x, once, t, access.Change{EndedToken: old.ID, EndsAt: now.Add(grace)})
 }
 
 func (s *Server) revokeToken(x *requestContext, r *http.Request, _ *noBody) error {
+	once, err := x.newAccessRequest(r)
+	if err != nil {
+		return err
+	}
 	t, err := s.pathToken(x, r)
 	if err != nil {
 		return err
 	}
-	nodes, err := s.service.ChangeAccess(r.Context(), access.Change{EndedToken: t.ID})
-	return x.reply(&api.AccessRevocation{ID: string(t.ID), Nodes: nodes}, err)
+	var nodes []string
+	if t == nil {
+		nodes, err = s.refuseUnlessRetry(once, errNoSuchToken)
+	} else {
+		nodes, err = s.service.ChangeAccess(once.ctx, access.Change{EndedToken: t.ID})
+	}
+	return x.reply(&api.AccessRevocation{ID: x.pathVars[0], Nodes: nodes}, err)
 }
 
 // putGrant replaces the rules of a name that callers prove with a certificate, or of
@@ -209,7 +241,11 @@ func (s *Server) putGrant(x *requestContext, r *http.Request) error {
 		return invalidField("rules", "is needed; an empty list takes all rules away")
 	}
 	g := access.Grant{Name: name, Rules: access.Rules(*req.Rules)}
-	_, err := s.service.ChangeAccess(r.Context(), access.Change{Grant: &g})
+	once, err := x.newAccessRequest(r, g.Rules.Strings()...)
+	if err != nil {
+		return err
+	}
+	_, err = s.service.ChangeAccess(once.ctx, access.Change{Grant: &g})
 	return x.reply(&api.AccessGrant{Name: name, Rules: g.Rules.Strings()}, err)
 }
 
@@ -219,14 +255,22 @@ func (s *Server) rotateLeaseKey(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := s.service.RotateLeaseKey(r.Context(), grace)
+	once, err := x.newAccessRequest(r, grace.String())
+	if err != nil {
+		return err
+	}
+	nodes, err := s.service.RotateLeaseKey(once.ctx, grace)
 	return x.reply(&api.LeaseKeyRotation{Nodes: nodes}, err)
 }
 
 // changePolicy returns the handler of a change that needs no body. It answers with the new policy.
 func (s *Server) changePolicy(c access.Change) handler {
 	return withBody(maxBodyBytes, func(x *requestContext, r *http.Request, _ *noBody) error {
-		if _, err := s.service.ChangeAccess(r.Context(), c); err != nil {
+		once, err := x.newAccessRequest(r)
+		if err != nil {
+			return err
+		}
+		if _, err := s.service.ChangeAccess(once.ctx, c); err != nil {
 			return err
 		}
 		return s.getAccess(x, r)
@@ -256,20 +300,27 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 	case req.TTL > maxInvitationTTL:
 		return invalidFieldf("ttl", "must be at most %v", maxInvitationTTL)
 	}
-	p, err := s.service.AccessPolicy(r.Context())
+	i := access.Invitation{Node: req.Node, Uses: int(req.Uses), ExpiresAt: time.Now().Add(time.Duration(req.TTL))}
+	once, err := x.newSecretRequest(r, i.Node, strconv.Itoa(i.Uses), time.Duration(req.TTL).String())
 	if err != nil {
 		return err
 	}
-	authorities, err := pki.DecodeCertificates(p.Authorities)
-	if len(authorities) == 0 {
-		return cmp.Or(err, errNoInvitations)
-	}
-	var random [access.InvitationRandomBytes]byte
-	rand.Read(random[:]) // never fails (since Go 1.24)
-	text := access.NewInvitation(pki.HashKey(authorities[0]), random)
-	i := access.Invitation{Hash: access.HashInvitation(text), Node: req.Node, Uses: int(req.Uses), ExpiresAt: time.Now().Add(time.Duration(req.TTL))}
-	if _, err = s.service.ChangeAccess(r.Context(), access.Change{Invitation: &i}); err != nil {
+	text, err := s.invitationText(once)
+	if err != nil {
 		return err
+	}
+	i.Hash = access.HashInvitation(text)
+	if _, err = s.service.ChangeAccess(once.ctx, access.Change{Invitation: &i}); err != nil {
+		return err
+	}
+	if first := once.first(); first != nil {
+		if text, err = s.invitationText(once); err != nil {
+			return err
+		}
+		if access.HashInvitation(text) != first.InvitationHash {
+			return errInvitationOutdated
+		}
+		i.ExpiresAt = first.InvitationExpiresAt
 	}
 	cluster, err := s.service.DescribeCluster(r.Context())
 	if err != nil {
@@ -282,6 +333,24 @@ func (s *Server) createInvitation(x *requestContext, r *http.Request, req *invit
 		}
 	}
 	return x.replyJSON(http.StatusCreated, &answer)
+}
+
+// invitationText returns the invitation of a request, which names the current CA.
+func (s *Server) invitationText(once *accessRequest) (string, error) {
+	p, err := s.service.AccessPolicy(once.ctx)
+	if err != nil {
+		return "", err
+	}
+	authorities, err := pki.DecodeCertificates(p.Authorities)
+	if len(authorities) == 0 {
+		return "", cmp.Or(err, errNoInvitations)
+	}
+	return access.NewInvitation(pki.HashKey(authorities[0]), [access.InvitationRandomBytes]byte(once.secret())), nil
+}
+
+var errInvitationOutdated error = &api.RefusedError{
+	Code:   api.ChangeConflict,
+	Detail: "this Idempotency-Key created an invitation for an authority that has since been replaced",
 }
 
 var errNoInvitations error = &api.RefusedError{Code: api.ChangeConflict, Detail: "this cluster has no authority of its own, so it has no invitations: its nodes join without certificates, or with those of your own (--peer-ca)"}

@@ -3,6 +3,7 @@ package clientcmd
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -69,9 +70,9 @@ func adminHTTPClient(dir string) *http.Client {
 	}}}
 }
 
-// changeAccess returns a request that changes tokens or rules.
+// changeAccess returns a request that changes tokens or rules. Its key makes the retries of the client safe.
 func changeAccess(method, path string, body any) client.Request {
-	return client.Request{Method: method, Path: "/v1/access/" + path, Body: body}
+	return client.Request{Method: method, Path: "/v1/access/" + path, IdempotencyKey: rand.Text(), Body: body}
 }
 
 func (c *accessCall) graceBody() any { return map[string]string{"grace": c.grace.String()} }
