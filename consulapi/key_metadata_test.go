@@ -48,3 +48,16 @@ func TestValueThatIsTooLong(t *testing.T) {
 		t.Errorf("%s: %s", response.Status, text)
 	}
 }
+
+// R26: a session from a backup must not find its own id in a key, because api.Lock would then skip the acquire.
+func TestFencedHolderShowsNoSession(t *testing.T) {
+	for _, isFenced := range []bool{false, true} {
+		service := new(fakeService)
+		service.holdBySession(keyMetadata{session: testSession, flags: lockFlags})
+		service.view.Holders[0].IsFenced = isFenced
+		response := send(t, newTestServer(service), "GET /v1/kv/a", "")
+		if text := readBody(t, response); response.StatusCode != http.StatusOK || strings.Contains(text, testSession) == isFenced {
+			t.Errorf("fenced: %t; %s: %s", isFenced, response.Status, text)
+		}
+	}
+}

@@ -149,6 +149,11 @@ func (s *Server) getKey(w http.ResponseWriter, r *http.Request, key string) erro
 	}
 	holder := view.Holders[0]
 	m := holderMetadata(s.cfg.Namespace, callerScope(r), holder)
+	if holder.IsFenced {
+		// api.Lock takes a key that shows its own session for acquired, without sending an acquire. The
+		// session may have released the key after the backup, and another client may still rely on it (R26).
+		m.session = lease.IDFromBytes(holder.Lease).String()
+	}
 	if q.Has("raw") {
 		w.Header().Set("Content-Type", "text/plain")
 		w.Header().Set("X-Content-Type-Options", "nosniff")

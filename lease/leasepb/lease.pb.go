@@ -4557,6 +4557,7 @@ type Holder struct {
 	Metadata      []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
 	ExpiresInMs   int64                  `protobuf:"varint,8,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"` // -1 if unknown
 	HeardMs       *int64                 `protobuf:"varint,9,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`         // since the last sign of life of the lease's client; absent if unknown
+	IsFenced      bool                   `protobuf:"varint,10,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`           // the lease is from a backup and cannot be renewed (R26); known only in its home group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4652,6 +4653,13 @@ func (x *Holder) GetHeardMs() int64 {
 		return *x.HeardMs
 	}
 	return 0
+}
+
+func (x *Holder) GetIsFenced() bool {
+	if x != nil {
+		return x.IsFenced
+	}
+	return false
 }
 
 type Waiter struct {
@@ -5512,7 +5520,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05lease\x18\x06 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\"\xb7\x02\n" +
+	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\"\xd4\x02\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -5523,7 +5531,9 @@ const file_lease_proto_rawDesc = "" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x128\n" +
 	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12\"\n" +
 	"\rexpires_in_ms\x18\b \x01(\x03R\vexpiresInMs\x12\x1e\n" +
-	"\bheard_ms\x18\t \x01(\x03H\x00R\aheardMs\x88\x01\x01B\v\n" +
+	"\bheard_ms\x18\t \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12\x1b\n" +
+	"\tis_fenced\x18\n" +
+	" \x01(\bR\bisFencedB\v\n" +
 	"\t_heard_ms\"\xec\x01\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +

@@ -20,8 +20,8 @@ func TestR26FencedLeaseIsNotRenewed(t *testing.T) {
 	r.s.State.FenceLeases()
 	r.elect()
 	for passed := time.Duration(0); passed < ttl; passed += time.Second {
-		if len(r.view("x").Holders) != 1 {
-			t.Fatalf("the lock is free after %v", passed)
+		if holders := r.view("x").Holders; len(holders) != 1 || !holders[0].IsFenced {
+			t.Fatalf("the holders after %v are %v", passed, holders)
 		}
 		r.s.ExpectQuery(r.now, keepaliveOf(1))
 		if got := r.renew(1); got.Outcome != shardpb.Renewed_RENEWED_NOT_FOUND {

@@ -154,6 +154,7 @@ func (l *shardLeader) leaseTimes(now time.Duration, raw []byte) (expiresInMillis
 func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 	for _, h := range v.Holders {
 		h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
+		h.IsFenced = l.isFenced(lease.IDFromBytes(h.Lease))
 	}
 	if tm := l.timers.lockDelayTimers.timersByID[lockDelayID{lockName{v.Namespace, v.Lock}, v.LockDelayIndex}]; v.InLockDelay && tm != nil {
 		v.LockDelayLeftMs = max(1, l.timers.lockDelayTimers.remainingTime(now, tm).Milliseconds()) // until an entry ends the lock-delay
