@@ -102,7 +102,8 @@ var errCallStopped = errors.New("stopped before a response arrived")
 
 // errOutcomeUnknown is joined to the errors of a change that was possibly accepted. If
 // the user repeats the command, it has a new key and would request the change twice.
-var errOutcomeUnknown = errors.New("the request may have taken effect; \"lockd cluster changes\" or \"lockd status\" shows whether it did")
+var errOutcomeUnknown = errors.New(`the request may have taken effect; "lockd cluster changes", "lockd access list" ` +
+	`or "lockd status" shows whether it did`)
 
 // errServiceDown is joined to the errors of requests that no node could carry out.
 var errServiceDown = errors.New("\"lockd cluster status\" shows which nodes are down, and which groups have no leader")
