@@ -309,7 +309,8 @@ class Lock:
         LockLost tells that the lock was not held to the end. Another LockdError tells that no
         node has confirmed the release: then others get the lock when its TTL is over.
         """
-        getattr(self._local, "grant", self._grant).release()
+        self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
+        self._local.grant.release()
 
     def _acquire(self, wait: "float | None") -> None:
         """Take the lock, and renew it from now on."""

@@ -105,6 +105,20 @@ l.release()
 released.set()
 thread.join()
 `, []string{"False False"}},
+		{"so does the second release of a thread that never entered a block", `
+l, entered, released = client.lock("reuse/unentered"), threading.Event(), threading.Event()
+def work() -> None:
+    with l:
+        entered.set()
+        released.wait()
+        say(l.lost, is_free(l))
+l.release()
+thread = start(work)
+entered.wait()
+l.release()
+released.set()
+thread.join()
+`, []string{"False False"}},
 		{"a block learns that another thread has released its lock", `
 l = client.lock("reuse/foreign")
 try:
