@@ -1445,7 +1445,7 @@ components:
       properties:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
         token: {$ref: "#/components/schemas/Token"}
-        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease, the next one begins when the former holder has stopped."}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before."}
     ForceReleaseLeaseRequest:
       type: object
       required: [reason]

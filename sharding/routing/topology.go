@@ -124,7 +124,7 @@ func (t *Topology) CheckGrantPauses(now time.Duration, a *leasepb.Acquire) error
 			}
 			left := max(time.Second, (time.Duration(p.LeftMs)*time.Millisecond - (now - t.GrantPauses.LearnedAt)).Round(time.Second))
 			return &api.UnavailableError{RetryAfter: left, Reason: fmt.Sprintf(
-				"a majority of nodes was lost, and with it perhaps the last locks in %s; none is granted there before their leases have ended", l.Namespace)}
+				"after a restore or a reset, the last locks in %s may be missing; none is granted there before their leases have ended", l.Namespace)}
 		}
 	}
 	return nil
