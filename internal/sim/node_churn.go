@@ -87,7 +87,9 @@ func (s *Sim) replaceDeadNode(n *simulatedNode) {
 	s.switchOffForGood(n)
 	s.scheduleAfter(s.randomDuration(0, 3*time.Second), s.addNewNode) // also after the faults: a removal may need it
 	s.scheduleAfter(s.randomDuration(0, 3*time.Second), func() { s.removeNode(n.name) })
-	s.scheduleFault(s.randomDuration(time.Second, 6*time.Second), func() { s.restartRemovedNode(n) })
+	if !s.cfg.WithoutFaults && s.randomChance(0.7) {
+		s.scheduleAfter(s.randomDuration(time.Second, 6*time.Second), func() { s.restartRemovedNode(n) })
+	}
 }
 
 // killForGood switches a machine off for good, if no group loses its majority by that. The cluster
@@ -106,10 +108,10 @@ func (s *Sim) killForGood(n *simulatedNode) {
 // restartRemovedNode starts a dead machine with its old data after the cluster has
 // removed it. The others tell it that it was removed. If half of the nodes that it knows
 // are gone too, it cannot be sure of that and continues, so it is switched off after a
-// while.
+// while. Few removals complete during the faults, so this can also happen after them.
 func (s *Sim) restartRemovedNode(n *simulatedNode) {
 	if s.reference.topology.Node(n.id) != nil {
-		s.scheduleFault(time.Second, func() { s.restartRemovedNode(n) })
+		s.scheduleAfter(time.Second, func() { s.restartRemovedNode(n) })
 		return
 	}
 	s.eventCounts["removed nodes restarted"]++
@@ -117,7 +119,7 @@ func (s *Sim) restartRemovedNode(n *simulatedNode) {
 	s.nodes = append(slices.Clone(s.nodes), n)
 	n.disk.clearFaults()
 	n.startProcess()
-	s.endFaultLater(8*time.Second, func() { s.switchOffForGood(n) })
+	s.scheduleAfter(s.randomDuration(100*time.Millisecond, 8*time.Second), func() { s.switchOffForGood(n) })
 }
 
 // switchOffForGood ends the process of a machine and takes the machine out of service.
