@@ -284,8 +284,6 @@ class Lock:
         grant = self._grant
         try:
             grant.release()
-            if grant._releasing_thread not in (grant._block_thread, threading.current_thread()):
-                raise LockLost("%s: another thread released it before the end of the block" % self._description)
         except LockLost:
             if exc_type is None:
                 raise
@@ -366,7 +364,6 @@ class _Grant:
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
         self._block_thread = None  # that has used it for a with statement
-        self._releasing_thread = None
         self._valid_until = 0  # when others may get the lock
         self._extend(_clock(), sent_at, grant)
 
@@ -391,7 +388,6 @@ class _Grant:
             self._lose_if_expired(now)
             lost_reason, self._end_reason = self._end_reason, "it was released"
             self._is_released = True
-            self._releasing_thread = threading.current_thread()
             self._client._held.discard(self)
             self._client._changed.notify_all()
             time_left = self._valid_until - now

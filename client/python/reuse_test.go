@@ -119,14 +119,12 @@ l.release()
 released.set()
 thread.join()
 `, []string{"False False"}},
-		{"a block learns that another thread has released its lock", `
+		{"a block can have another thread release its lock", `
 l = client.lock("reuse/foreign")
-try:
-    with l:
-        start(l.release).join()
-except lockd.LockLost as e:
-    say(e)
-`, []string{"reuse/foreign: another thread released it before the end of the block"}},
+with l:
+    start(l.release).join()
+    say(l.lost, is_free(l))
+`, []string{"True True"}},
 		{"a child process does not use the grant of its parent", `
 l = client.lock("reuse/fork", wait=0)
 if os.fork() == 0:
