@@ -134,8 +134,8 @@ func (r *Router) firstResetCounter(t *routing.Topology) (uint64, error) {
 	return counter, nil
 }
 
-// greatestFirstCounter returns the greatest counter with which a reset has started one of the current groups. It is
-// known even if all replicas of that group are lost.
+// greatestFirstCounter returns the greatest counter with which a reset or a restore has started one of the current
+// groups. It is known even if all replicas of that group are lost.
 func greatestFirstCounter(t *routing.Topology) (greatest uint64) {
 	for _, g := range t.DataGroups {
 		greatest = max(greatest, g.FirstCounter)

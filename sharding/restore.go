@@ -98,7 +98,9 @@ func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, fro
 func createRestored(ctx context.Context, store storage.Store, c systemgroup.Config, m *backupManifest, all *lease.State, o RestoreOptions) (got RestoreSummary, err error) {
 	stats, ttl := all.Stats(), longestTTL(all)
 	// The bound of the backup includes the lock-delays.
-	c.Restored = &systemgroup.RestoredCluster{GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond)}
+	c.Restored = &systemgroup.RestoredCluster{
+		GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond), Counter: all.Counter(),
+	}
 	got = RestoreSummary{
 		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, LeaseKeyGrace: max(o.LeaseKeyGrace, ttl), GrantPause: o.GrantPause,
 		FencedLeases: countFencedLeases(all), Counter: all.Counter(),

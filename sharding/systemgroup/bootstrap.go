@@ -62,6 +62,9 @@ func (c *Config) newBootstrap() *shardpb.Bootstrap {
 	if r := c.Restored; r != nil {
 		b.Access, b.LeaseKey, b.OldLeaseKeys = r.Access, r.LeaseKey, r.OldLeaseKeys
 		b.GrantPauseMs, b.LongestTtlMs = r.GrantPause.Milliseconds(), r.LongestTTL.Milliseconds()
+		for _, g := range b.Groups {
+			g.FirstCounter = r.Counter
+		}
 	}
 	return b
 }
@@ -82,4 +85,7 @@ type RestoredCluster struct {
 	Access       *shardpb.Access // nil if the cluster was open
 	GrantPause   time.Duration
 	LongestTTL   time.Duration
+	// Counter is where the tokens of all groups begin. It may be ahead of the clock, so a later reset
+	// must know it even if no replica of the group is left (R16).
+	Counter uint64
 }
