@@ -172,7 +172,11 @@ func (l *shardLeader) reservedLocks(now time.Duration, a *leasepb.Acquire) (rese
 func (l *shardLeader) renewLeases(now, received time.Duration, k *shardpb.KeepaliveQuery) *shardpb.Renewals {
 	answer := &shardpb.Renewals{}
 	for id := range slices.Chunk(k.Leases, len(lease.ID{})) {
-		answer.Renewals = append(answer.Renewals, l.renewLease(now, received, lease.ID(id)))
+		renewal := l.renewLease(now, received, lease.ID(id))
+		if renewal.Outcome == shardpb.Renewed_RENEWED {
+			l.clearEndedPromise(now, lease.ID(id))
+		}
+		answer.Renewals = append(answer.Renewals, renewal)
 	}
 	return answer
 }

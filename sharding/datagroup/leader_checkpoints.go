@@ -202,11 +202,11 @@ func lockDelayRef(tm *leaderTimer[lockDelayID]) *leasepb.LockDelayRef {
 
 // distrustMovedTimers is called for the timers that a Thaw or an Activate has started. An
 // entry that was proposed before the range was frozen can be applied behind it, and give a
-// lease an old checkpoint or another TTL, or end it. A renewal is applied behind all of these.
-// Until then, a lock that a thawed lease gets is promised for no time.
+// lease an old checkpoint, a lower promise or another TTL, or end it. A renewal is applied behind
+// all of these. Until then, a lock that a thawed lease gets is promised for no time.
 func (c *leaderCheckpoints) distrustMovedTimers(changes []lease.TimerChange, isThaw bool) {
 	open := &c.leader.openEntries
-	hasOlderEntries := open.checkpoints+open.expires+open.ttlChanges > 0
+	hasOlderEntries := open.checkpoints+open.promises+open.expires+open.ttlChanges > 0
 	for i := range changes {
 		if tm := c.leader.timers.leaseTimers.timersByID[changes[i].ID.Lease]; changes[i].ID.Kind == lease.TimerLease && tm != nil {
 			tm.lastKeepaliveAt = 0

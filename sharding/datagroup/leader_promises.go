@@ -13,7 +13,8 @@ import (
 // leader, and each lock-delay, would wait for all of it again.
 //
 // Unlike the checkpoint of a TTL (R25), that of a promise delays no keepalive: keepalives extend a lease by its
-// current TTL and never extend the promise, so an entry that arrives late only errs on the long side.
+// current TTL and never extend the promise, so an entry that arrives late errs on the long side. The exception is a
+// timer that a cancelled move has restarted meanwhile; see followLoweredPromise.
 
 // trackPromise schedules the checkpoints of a lease's promise when the timer of the lease starts, and cancels them when
 // it stops.
@@ -50,6 +51,9 @@ func (l *shardLeader) checkpointPromises() {
 	l.openEntries.promises++
 	l.proposeCommand(&leasepb.Command{Op: &leasepb.Command_CheckpointTimers{CheckpointTimers: cmd}}, func(error) {
 		l.openEntries.promises--
+		for _, promise := range due {
+			l.followLoweredPromise(promise.id)
+		}
 		l.reschedulePromises(due) // after a failure, the next checkpoint makes up for this one
 	})
 }
@@ -62,5 +66,32 @@ func (l *shardLeader) reschedulePromises(fired []*leaderTimer[lease.ID]) {
 		} else {
 			l.timers.promiseTimers.stopTimer(promise.id)
 		}
+	}
+}
+
+// followLoweredPromise shortens a timer that a Thaw has restarted from the old promise while a checkpoint was on its
+// way. Otherwise this leader would promise more than the log now keeps. The timer has been distrusted since the Thaw,
+// so no client relies on it.
+func (l *shardLeader) followLoweredPromise(id lease.ID) {
+	tm := l.timers.leaseTimers.timersByID[id]
+	if tm == nil || !tm.isDistrusted {
+		return
+	}
+	if v, found := l.shard.State.Lease(id); found {
+		tm.expiresAt = min(tm.expiresAt, l.now+time.Duration(max(v.TtlMs, v.PromisedMs))*time.Millisecond)
+		tm.promisedUntil = min(tm.promisedUntil, tm.expiresAt)
+		l.timers.leaseTimers.checkEarlier(tm, l.timers.leaseTimers.nextCheck(tm))
+	}
+}
+
+// clearEndedPromise removes a promise that is over from the log of a group that cannot count it down yet, because its
+// cluster still has nodes of an earlier release. It follows a keepalive. It must not follow a change of the TTL: its
+// entry would have the new TTL without the new promise, and could commit alone.
+func (l *shardLeader) clearEndedPromise(now time.Duration, id lease.ID) {
+	if l.shard.State.Format() >= lease.PromiseFormat {
+		return
+	}
+	if tm := l.timers.leaseTimers.timersByID[id]; tm != nil && tm.promisedUntil > 0 && now >= tm.promisedUntil && !tm.isTTLChanging {
+		l.proposeTTL(tm, tm.fullDuration, 0, func(error) {}) // a later keepalive tries again
 	}
 }

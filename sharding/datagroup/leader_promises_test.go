@@ -7,6 +7,7 @@ import (
 
 	"lockd/lease"
 	"lockd/lease/leasepb"
+	"lockd/sharding/shardpb"
 )
 
 // newShortenedRig returns a shard in which lease 1 holds the lock x. Its holder was promised an hour, and has
@@ -84,6 +85,62 @@ func TestR6NoCheckpointOfAPromiseBehindAChangeOfTTL(t *testing.T) {
 	r.now += 2 * time.Second
 	if cmds := r.turn(0); len(cmds) > 0 {
 		t.Errorf("proposed %v while the change is open", cmds)
+	}
+}
+
+// A cancelled move restarts the timer from the old promise, and a checkpoint from before is applied behind it.
+func TestR6CheckpointOfAPromiseBehindAThaw(t *testing.T) {
+	r := newShortenedRig(t)
+	jobs := lease.HashNamespace("jobs")
+	move := &leasepb.Move{Number: 7, Ranges: []*leasepb.HashRange{{First: jobs, Last: jobs}}}
+	r.now += 14 * time.Second
+	r.keepAlive(1)
+	r.propose(&leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: move}}})
+	r.propose(&leasepb.Command{Op: &leasepb.Command_Thaw{Thaw: &leasepb.Thaw{Move: move}}})
+	r.now += time.Second
+	if cmds := r.turn(0); len(cmds) != 1 || len(cmds[0].GetCheckpointTimers().GetPromises()) != 1 {
+		t.Fatalf("proposed %v", cmds)
+	}
+	late := r.log[2:]
+	r.log = r.log[:2]
+	r.commit()
+	if o := r.renew(1); o.Outcome != shardpb.Renewed_RENEWED_EXPIRING {
+		t.Fatalf("renewed before the checkpoint is applied: %+v", o)
+	}
+	r.log = late
+	r.commit()
+	told := r.keepAlive(1).ExpiresIn
+	if want := time.Hour - 15*time.Second; told != want {
+		t.Errorf("the keepalive promises %v, want %v", told, want)
+	}
+	r.replaceLeader()
+	if r.pass(told - time.Millisecond); !r.isAlive(1) {
+		t.Error("S3: the lease expired early")
+	}
+}
+
+// During an upgrade the log has no checkpoints of promises, and an ended promise must still not return.
+func TestEndedPromiseIsClearedInTheOldFormat(t *testing.T) {
+	r := newRig(t)
+	r.depose()
+	topology := *r.s.requests.Topology()
+	topology.ClusterFormat = lease.PromiseFormat - 1
+	r.s.requests.AdoptedTopology.Publish(&topology)
+	r.s.State = lease.New()
+	r.elect()
+	r.pass(0)
+	r.create(1, time.Hour, 0)
+	r.changeTTL(1, 30*time.Second)
+	r.commit()
+	r.renewFor(1, 61*time.Minute)
+	for _, cmd := range r.proposed {
+		if len(cmd.GetCheckpointTimers().GetPromises()) > 0 {
+			t.Fatalf("nodes of the previous release would ignore %v", cmd)
+		}
+	}
+	r.replaceLeader()
+	if got := r.keepAlive(1).ExpiresIn; got != 30*time.Second {
+		t.Errorf("the new leader promises %v, want 30s", got)
 	}
 }
 
