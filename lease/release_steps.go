@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"slices"
 	"time"
@@ -147,22 +148,25 @@ func (s *State) releaseIfHeld(l *lease, locks []*leasepb.ReleaseRef, lockDelayMi
 	return &leasepb.Result{NotHeld: convertAll(locks, toLockRef)}
 }
 
-// partKey returns the key under which the namespaces store their outcomes.
-func partKey(key KeyHash, releaseNumber uint64) KeyHash {
-	binary.BigEndian.PutUint64(key[:], binary.BigEndian.Uint64(key[:])^releaseNumber)
-	return key
+// partKey returns the key under which the namespaces store their outcomes. It depends on the lease, because leases of
+// different home groups can use the same key and be given the same number.
+func partKey(key KeyHash, id ID, releaseNumber uint64) (part KeyHash) {
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(slices.Concat(key[:], id[:]), releaseNumber))
+	copy(part[:], sum[:])
+	return part
 }
 
 // releasePart releases locks in one namespace after the other, or looks the outcome up. It stops at a namespace that
 // belongs to another group, is blocked, or exceeds the budget. The result names the namespaces that are left.
 func (s *State) releasePart(key KeyHash, cmd *leasepb.Release) *leasepb.Result {
+	key = partKey(key, IDFromBytes(cmd.Lease), cmd.ReleaseNumber)
 	result := &leasepb.Result{}
 	for i, namespace := range cmd.Namespaces {
 		if i > 0 && (!s.ownsNamespace(namespace) || s.remainingReleases() == 0) {
 			result.RemoteNamespaces = cmd.Namespaces[i:]
 			break
 		}
-		k, refusal := s.releaseNamespaceOnce(partKey(key, cmd.ReleaseNumber), namespace, cmd)
+		k, refusal := s.releaseNamespaceOnce(key, namespace, cmd)
 		if refusal != nil && i == 0 {
 			return refusal
 		}

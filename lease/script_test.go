@@ -650,8 +650,7 @@ func (s *script) build(c call) *leasepb.Command {
 			r.Step = leasepb.ReleaseStep(leasepb.ReleaseStep_value["RELEASE_STEP_"+strings.ToUpper(c.option("step", ""))])
 			r.Namespace, r.ReleaseNumber = "", c.number("number", 0)
 			r.Namespaces = strings.Fields(strings.ReplaceAll(c.option("in", ""), ",", " "))
-			s.keys[partKey(KeyHash(cmd.Key.Hash), r.ReleaseNumber)] = fmt.Sprint(c.option("key", ""), "+", r.ReleaseNumber)
-			s.keys[KeyHash(cmd.Key.Hash)] = c.option("key", "")
+			s.keys[partKey(KeyHash(cmd.Key.Hash), id, r.ReleaseNumber)] = fmt.Sprint(c.option("key", ""), "+", r.ReleaseNumber)
 		}
 		cmd.Op = &leasepb.Command_Release{Release: r}
 	case "cancel":
