@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/raft/v3/raftpb"
@@ -67,5 +68,38 @@ func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 	n.settle(n.caughtUp(1, 3), "node 3 catches up")
 	if c := three.rawNode.Status().Config; len(c.Learners) != 0 || len(c.Voters.IDs()) != 3 {
 		t.Errorf("raft has the members %v, the group %+v", c, three.Status())
+	}
+}
+
+// raft panics if it applies a change that does not fit the members, such as leaving a joint configuration that the
+// group is not in. Every replica skips such an entry, also when it replays its log.
+func TestImpossibleChangeIsSkipped(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	n.tick(1) // the followers learn of the commit
+	n.deliver()
+	n.drop = isolate(1)
+	for _, id := range []NodeID{2, 3} {
+		last := n.nodes[id].r.applied
+		leaveJoint := raftpb.Entry{Type: raftpb.EntryConfChangeV2, Index: last.Index + 1, Term: last.Term}
+		n.turn(id, func(r *Replica) {
+			r.handleMessages(n.now, []raftpb.Message{{
+				Type: raftpb.MsgApp, From: 1, To: uint64(id), Term: last.Term, Index: last.Index, LogTerm: last.Term,
+				Entries: []raftpb.Entry{leaveJoint}, Commit: leaveJoint.Index,
+			}})
+		})
+		if applied := n.nodes[id].r.AppliedIndex(); applied != leaveJoint.Index {
+			t.Fatalf("node %d has applied up to %d, want %d", id, applied, leaveJoint.Index)
+		}
+	}
+	n.start(n.nodes[3])
+	n.elect(2)
+	n.mustChange(2, remove(1))
+	n.tick(2)
+	n.deliver()
+	for _, id := range []NodeID{2, 3} {
+		if voters := n.nodes[id].r.Status().Voters; !slices.Equal(voters, []NodeID{2, 3}) {
+			t.Errorf("node %d has the voters %v", id, voters)
+		}
 	}
 }
