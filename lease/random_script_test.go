@@ -67,7 +67,7 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 		resize := pick("", " resize")
 		delay := pick("", " delay=0s", " delay=1m")
 		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)), fmt.Sprintf(" numbered attempt=2/%d try=%d heard=%d", r.IntN(6), r.IntN(4), r.IntN(12)))
-		switch r.IntN(18) {
+		switch r.IntN(21) {
 		case 0:
 			line = "create " + local + delay
 		case 1, 2, 3:
@@ -117,6 +117,12 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 			line = fmt.Sprintf("acquire %s %s direct=%d%s", lockText(), remote, max(1, number-r.IntN(3)), wait)
 		case 17:
 			line = "idle jobs " + remote
+		case 18, 19:
+			step := pick("begin", "begin", "part in=jobs", "part in=jobs,far", "forget")
+			line = fmt.Sprintf("release-all %s%s step=%s number=%d key=k%d",
+				pick("", "jobs/p ", "jobs/q,far/x,jobs/p "), pick(local, remote), step, 1+r.IntN(8), r.IntN(8))
+		case 20:
+			line = pick("checkpoint "+local+" promise left=1m", "release jobs/p "+pick(local, remote)+" withdrawn"+key)
 		}
 		s.command(line)
 		for range 50 {
