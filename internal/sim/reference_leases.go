@@ -109,9 +109,10 @@ func (w *referenceModel) checkExpiry(id lease.ID) {
 
 // noteCheckpoint records how much time the log gives a lease or a lock-delay under the next
 // leader. 0 means all of it.
-func (w *referenceModel) noteCheckpoint(timer lease.TimerID, remaining time.Duration) {
+func (w *referenceModel) noteCheckpoint(r *groupRecord, timer lease.TimerID, remaining time.Duration) {
 	tm, runs := w.runningTimers[timer]
-	if !runs {
+	// A group ignores a checkpoint behind a Freeze (R1). By then, the new group may run the timer already.
+	if !runs || tm.group != r {
 		return
 	}
 	tm.startedAt, tm.remaining = w.sim.now, remaining

@@ -343,11 +343,11 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		w.noteTimerChange(r, &o.Timers[i])
 	}
 	for _, c := range cmd.GetCheckpointTimers().GetLeases() {
-		w.noteCheckpoint(lease.TimerID{Kind: lease.TimerLease, Lease: lease.IDFromBytes(c.Lease)}, time.Duration(c.RemainingMs)*time.Millisecond)
+		w.noteCheckpoint(r, lease.TimerID{Kind: lease.TimerLease, Lease: lease.IDFromBytes(c.Lease)}, time.Duration(c.RemainingMs)*time.Millisecond)
 	}
 	for _, c := range cmd.GetCheckpointTimers().GetLockDelays() {
 		lock := c.LockDelay.Lock
-		w.noteCheckpoint(lease.TimerID{Kind: lease.TimerLockDelay, Namespace: lock.Namespace, Lock: lock.Lock, Number: c.LockDelay.Index}, time.Duration(c.RemainingMs)*time.Millisecond)
+		w.noteCheckpoint(r, lease.TimerID{Kind: lease.TimerLockDelay, Namespace: lock.Namespace, Lock: lock.Lock, Number: c.LockDelay.Index}, time.Duration(c.RemainingMs)*time.Millisecond)
 	}
 	if len(o.Events) == 0 {
 		switch {
