@@ -320,6 +320,7 @@ func (s *Sim) endAllFaults() {
 const (
 	progressTimeout = 30 * time.Second
 	drainTimeout    = 40 * time.Second
+	settleTimeout   = 5 * time.Second // after the last move
 	// minAnswersPerClient is the number of certain answers that every client must get.
 	minAnswersPerClient = 5
 	// maxLogBytes bounds the log that a node keeps of a group, with the snapshot settings
@@ -344,7 +345,13 @@ func (s *Sim) checkProgress() {
 func (s *Sim) drainClients() {
 	s.clientsEnding = true
 	within := drainTimeout + 100*s.cfg.turnDuration
-	s.runEventsUntil(s.now+within, func() bool { return s.checkNothingLeft() == nil })
+	isDrained := func() bool { return s.checkNothingLeft() == nil }
+	s.runEventsUntil(s.now+within, isDrained)
+	// Queued changes can last until the end of that time, and the controller adds the learners of a new group only
+	// after the cluster has been calm for BalanceAfter.
+	if settledAt := s.reference.lastMoveStepAt + settleTimeout; settledAt > s.now && !isDrained() {
+		s.runEventsUntil(settledAt, isDrained)
+	}
 	if s.violation == nil && s.checkNothingLeft() != nil {
 		s.reportViolation("%s after the last client began to end its leases: %v", within, s.checkNothingLeft())
 	}
