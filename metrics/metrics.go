@@ -36,7 +36,7 @@ type Metrics struct {
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
 	namedNamespaces   map[string]*namespaceMetrics // never changed
 	otherNamespaces   *namespaceMetrics
-	phaseDurations    map[string]prometheus.Observer // by the name of the phase
+	phaseDurations    map[string][2]prometheus.Observer // by phase: the metric and its deprecated twin
 	fsyncDuration     prometheus.Histogram
 	applyDuration     *prometheus.HistogramVec
 	droppedLines      prometheus.Counter
@@ -60,15 +60,16 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		registerer:       reg,
 		requestCounters:  newCounterVec(reg, "lockd_http_requests_total", "REST requests answered, by route, method and status.", "route", "method", "code"),
 		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds", "Time from a request's headers to the end of its answer, for requests that have not waited for a lock or a change.", fastBuckets(), "route", "method"),
-		phaseDurations:   make(map[string]prometheus.Observer),
+		phaseDurations:   make(map[string][2]prometheus.Observer),
 		fsyncDuration:    promauto.With(reg).NewHistogram(prometheus.HistogramOpts{Name: "lockd_fsync_duration_seconds", Help: "Time of a durable write of the store, which all groups of the node share.", Buckets: fastBuckets()}),
 		applyDuration:    newHistogramVec(reg, "lockd_apply_duration_seconds", "Time of one turn of a group in which it applied entries.", fastBuckets(), "group"),
 		droppedLines:     promauto.With(reg).NewCounter(prometheus.CounterOpts{Name: "lockd_log_dropped_lines_total", Help: "Log lines dropped because the log output was too slow."}),
 		quotaRefusals:    newCounterVec(reg, "lockd_quota_refusals_total", "Requests to this node that were refused because they exceed a quota.", "quota"),
 	}
 	phases := newHistogramVec(reg, "lockd_transaction_phase_duration_seconds", "Time of a phase of transactions that this node coordinates, for each participant separately.", fastBuckets(), "phase")
+	deprecatedPhases := newDeprecatedPhaseDurations(reg)
 	for _, name := range transactionPhases {
-		m.phaseDurations[name] = phases.WithLabelValues(name)
+		m.phaseDurations[name] = [2]prometheus.Observer{phases.WithLabelValues(name), deprecatedPhases.WithLabelValues(name)}
 	}
 	for _, name := range quotaNames {
 		m.quotaRefusals.WithLabelValues(name) // so that it is 0 from the start
@@ -100,7 +101,9 @@ func (m *Metrics) ApplyObserver(group uint64) func(took time.Duration) {
 
 // ObservePhase records the duration of one of transactionPhases. It panics for other names.
 func (m *Metrics) ObservePhase(name string, took time.Duration) {
-	m.phaseDurations[name].Observe(took.Seconds())
+	for _, histogram := range m.phaseDurations[name] {
+		histogram.Observe(took.Seconds())
+	}
 }
 
 // CountDroppedLine counts one log line that was not written.
