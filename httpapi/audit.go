@@ -56,6 +56,7 @@ func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
 	if x.auditedResult != nil {
 		e.Result = marshalWithoutSecrets(x.auditedResult)
 	}
+	e.OldFields = rt.deprecatedAuditFields(&e)
 	return err
 }
 

@@ -31,6 +31,8 @@ type Entry struct {
 	Result    []byte // what the action has made or ended, in JSON
 	Reason    string // why a request was refused
 	Count     int    // of the refused requests for which the line stands
+	// OldFields are further fields, by name. They repeat parts of the others under deprecated names.
+	OldFields map[string]any
 }
 
 // MarshalZerologObject implements zerolog.LogObjectMarshaler.
@@ -47,6 +49,7 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	}
 	text("caller", e.Caller)
 	text("address", e.Address)
+	text("remote", e.Address) // deprecated
 	text("request_id", e.RequestID)
 	text("action", e.Action)
 	text("target", e.Target)
@@ -57,6 +60,7 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	if e.Count > 0 {
 		line.Int("count", e.Count)
 	}
+	line.Fields(e.OldFields)
 }
 
 // Log is an audit log, in a file of its own or within the log of the process. A nil *Log records
