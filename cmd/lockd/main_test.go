@@ -61,6 +61,19 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
+func TestHelpAsAVerb(t *testing.T) {
+	for _, command := range [][]string{{"cluster"}, {"cluster", "groups"}, {"access"}} {
+		_, want, _ := lockd(t, append(command, "--help")...)
+		status, stdout, stderr := lockd(t, append(command, "help")...)
+		if status != cli.ExitOK || stdout != want || stderr != "" {
+			t.Errorf("%s help: status %d\nstdout: %s\nstderr: %s", command, status, stdout, stderr)
+		}
+		if strings.Contains(want, "\n  help ") {
+			t.Errorf("the help of %s lists the verb:\n%s", command, want)
+		}
+	}
+}
+
 func TestCompletionScriptsAreAccepted(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		t.Run(shell, func(t *testing.T) {

@@ -36,7 +36,7 @@ type accessCall struct {
 // accessCommand is lockd access: it shows or changes tokens and rules.
 func accessCommand() *cobra.Command {
 	c := new(accessCall)
-	cmd := c.verb("access", "show who may do what, and change it", cli.NoArgs, c.listAccess)
+	cmd := c.verb("access", "show who may do what, and change it", noArgsOrHelp, c.listAccess)
 	cmd.Long = "Show who may do what, and change it. A rule is VERB, VERB:NAMESPACE or VERB:NAMESPACE/LOCK, where a name may end with \"*\". The verbs are\nread, lock, force, operate, backup, metrics and admin. Rules add up."
 	f := cmd.PersistentFlags()
 	c.bindFlags(f)

@@ -22,7 +22,13 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` measured")
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` worked before")
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil, "`processes` on this machine to report CPU and written bytes of")
+	// Scripts still pass --client. It has no effect, because there is only one HTTP client.
+	kind := f.String("client", "net/http", "deprecated")
+	f.Lookup("client").Hidden = true
 	return c.runnable(func(ctx context.Context) error {
+		if *kind != "net/http" && *kind != "lean" {
+			return cli.Usagef("--client %q is neither net/http nor lean; --clients sets the number of clients", *kind)
+		}
 		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}

@@ -25,7 +25,7 @@ type clusterCall struct {
 // clusterCommand is lockd cluster: it shows or changes a running cluster.
 func clusterCommand() *cobra.Command {
 	c := new(clusterCall)
-	cmd := c.verb("cluster", "show a running cluster, and change it", cli.NoArgs, c.showStatus)
+	cmd := c.verb("cluster", "show a running cluster, and change it", noArgsOrHelp, c.showStatus)
 	cmd.Long = "Show a running cluster, and change it. A change is queued, and waited for unless --wait=false; ending the wait (ctrl-C) does not end the change."
 	c.bindFlags(cmd.PersistentFlags())
 	remove := c.change("remove NODE", "move all replicas off a node and remove it from the cluster", cobra.ExactArgs(1), c.removeNode)
@@ -37,7 +37,7 @@ func clusterCommand() *cobra.Command {
 	reset.Flags().StringSliceVar(&c.lostNodes, "lost", nil, "the `nodes` that never run again, as n2,n3")
 	reset.Flags().DurationVar(&c.closedFor, "closed-for", 0, "the `time` until the namespaces are served again (default: the longest TTL in use)")
 	reset.Flags().BoolVar(&c.acceptsDataLoss, "accept-data-loss", false, "all locks and leases of the group are lost")
-	groups := c.verb("groups", "show the groups", cli.NoArgs, c.showGroups)
+	groups := c.verb("groups", "show the groups", noArgsOrHelp, c.showGroups)
 	groups.AddCommand(
 		c.change("add NUMBER", "add data groups, which get their share of the namespaces", cobra.ExactArgs(1), c.addGroups),
 		c.change("remove GROUP", "move the namespaces of a data group to the others and remove it", cobra.ExactArgs(1), c.withGroup(c.removeGroup)),

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
 )
@@ -30,4 +31,13 @@ func Commands() []*cobra.Command {
 		clusterCommand(),
 		accessCommand(),
 	}
+}
+
+// noArgsOrHelp checks the arguments of a command that has verbs. It takes "help" for --help. A verb of that name
+// would not do: cobra lists it in the help even if it is hidden.
+func noArgsOrHelp(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && args[0] == "help" {
+		return pflag.ErrHelp
+	}
+	return cli.NoArgs(cmd, args)
 }
