@@ -91,7 +91,8 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 		// A move can bring a held lock, for which the request waits in a transaction, into this group.
 		// A repeat must not get that lock: the transaction would grant it once more after its release.
 		t := s.overlappingTransaction(l, s.scratch.requestedLocks)
-		if t != nil && (a.missingCount > 0 || isRepeat || t.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0) {
+		isRetry := t != nil && (isRepeat || t.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0)
+		if t != nil && a.missingCount > 0 || isRetry && !s.followsOldRule(oldRepeatBesideTransaction) {
 			return s.joinTransaction(&a, t)
 		}
 	}
@@ -183,7 +184,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		case p == nil && w.mode == modePermit:
 			switch {
 			case k == nil || k.permitLimit == 0 || k.permitLimit == w.permitLimit:
-			case k.isLimitUndecided():
+			case k.isLimitUndecided() && !s.followsOldRule(oldUndecidedLimit):
 				return refuseReserved(k.intent)
 			case w.resizes, w.anyLimit:
 			default:
@@ -261,6 +262,9 @@ func (s *State) refuseTooLarge(p *lockEntry) {
 // than the existing holder or request of the lease. A repeat may leave them out; the
 // owner of the lease itself counts as left out.
 func (s *State) changesOwnerOrMetadata(a *acquireContext, owner string, metadata []metadataPair) bool {
+	if s.followsOldRule(oldIgnoredValues) {
+		return false
+	}
 	named := a.cmd.Owner != "" && !a.cmd.OwnerOfLease && (a.lease == nil || a.cmd.Owner != a.lease.owner)
 	return named && a.cmd.Owner != owner || len(a.cmd.Metadata) > 0 && !slices.Equal(newMetadataPairs(a.cmd.Metadata), metadata)
 }
@@ -327,7 +331,10 @@ func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 		}
 	}
 	for _, w := range s.scratch.requestedLocks {
-		if !w.needsGrant && len(s.requestsDependingOn(w.lock, a.id)) >= maxDependentRequests {
+		if w.needsGrant || s.followsOldRule(oldUnboundedWork) {
+			continue
+		}
+		if len(s.requestsDependingOn(w.lock, a.id)) >= maxDependentRequests {
 			return refuseWith(leasepb.Code_QUOTA_EXCEEDED, fmt.Sprintf(
 				"%d requests of the lease for other locks wait together with %v already; wait for their answers", maxDependentRequests, w.lock))
 		}

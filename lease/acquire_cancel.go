@@ -39,7 +39,8 @@ func (cmd cancel) isLeaderOnly() bool { return cmd.Reason != leasepb.CancelReaso
 // ownership: a queue entry or a holder is in the group of its lock, a transaction in that of its
 // lease.
 func (cmd cancel) ownership(s *State) ownership {
-	if cmd.ForLockGroup || !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) {
+	forLockGroup := cmd.ForLockGroup && !s.followsOldRule(oldFinalGrants)
+	if forLockGroup || !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) {
 		return s.ownershipOfNamespace(cmd.Lock.Namespace)
 	}
 	return ownership{}
@@ -100,6 +101,9 @@ func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
 	s.closeRemoteNamespace(IDFromBytes(cmd.Lease), cmd.Lock.Namespace)
 	if cmd.cancelWait(s) {
 		return &leasepb.Result{Cancelled: true}
+	}
+	if s.followsOldRule(oldFinalGrants) {
+		return &leasepb.Result{}
 	}
 	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
 		return &leasepb.Result{}
@@ -190,7 +194,7 @@ func (s *State) cancelPending(cmd *leasepb.Cancel) bool {
 
 // rememberedRecipients returns the attempts that a new holder records.
 func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
-	if slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey) {
+	if slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey) || s.followsOldRule(oldFinalGrants) {
 		return nil
 	}
 	return convertAll(of, trackedAttempt.asRecipient)

@@ -148,7 +148,7 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, w *trackedAttempt) TimerC
 type queuedRequest struct {
 	pendingAcquire
 	arrivalNumber  uint64
-	queuedAtMillis int64 // Unix time, only shown to clients
+	queuedAtMillis int64 // Unix time, only shown to clients; 0 if the request comes from a snapshot of format 1
 	// transactionID is set for a Prepare, which gets intents instead of holders.
 	transactionID TransactionID
 }

@@ -57,13 +57,18 @@ func (s *State) countTouchedRecords(records int) { s.scratch.touchedRecords += r
 // isBudgetExhausted reports whether the entry must leave its remaining work to later
 // entries.
 func (s *State) isBudgetExhausted() bool {
-	return !s.scratch.hasNoBudget && s.scratch.touchedRecords >= s.recordBudget
+	return s.hasBudget() && s.scratch.touchedRecords >= s.recordBudget
+}
+
+// hasBudget reports whether the work of the current entry is limited.
+func (s *State) hasBudget() bool {
+	return !s.scratch.hasNoBudget && !s.followsOldRule(oldUnboundedWork)
 }
 
 // remainingReleases returns how many more holders the entry may remove. Half of the
 // budget is for the released locks, which are then deleted or granted to others.
 func (s *State) remainingReleases() int {
-	if s.scratch.hasNoBudget {
+	if !s.hasBudget() {
 		return math.MaxInt
 	}
 	return max(0, s.recordBudget/2-s.scratch.touchedRecords)

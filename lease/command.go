@@ -32,7 +32,7 @@ func DecodeCommand(data []byte) (*leasepb.Command, error) {
 	if err := proto.Unmarshal(data, cmd); err != nil {
 		return nil, fmt.Errorf("decode command: %w", err)
 	}
-	if err := CheckFormat(cmd.Format, cmd.GetClaimInitialRanges() != nil); err != nil {
+	if err := CheckReadable(cmd.Format); err != nil {
 		return nil, fmt.Errorf("decode command: %w", err)
 	}
 	if cmd.Op == nil {
@@ -212,28 +212,28 @@ const Format = 6
 // and in which the lock-delay of a forced release covers that promise.
 const PromiseFormat = 6
 
-// OldestFormat is the format of the oldest cluster that this version can join, that of lockd
-// v0.2.0.
+// OldestFormat is the oldest format in which this version writes, and that of the oldest nodes that it works with:
+// lockd v0.2.0. It reads all formats, and raises an older group with the first command that it proposes.
 const OldestFormat = 4
 
-// FormatError reports a command or a snapshot that needs another version of lockd. The
+// FormatError reports a command or a snapshot that needs a newer version of lockd. The
 // data is intact, and that version can continue with it.
 type FormatError struct {
 	RequiredFormat uint64
 }
 
 func (e *FormatError) Error() string {
-	if e.RequiredFormat < OldestFormat {
-		return fmt.Sprintf("it has format %d, and this version of lockd reads none before %d: run lockd v0.2.0 on the same data first, until all nodes of the cluster have had it", e.RequiredFormat, OldestFormat)
-	}
 	return fmt.Sprintf("it needs format %d, and this version of lockd speaks %d at most: go on with a newer version, on the same data", e.RequiredFormat, Format)
 }
 
-// CheckFormat returns a *FormatError if this version does not support the format. Formats before
-// OldestFormat count only if the data depends on them: most commands, and the records of an empty
-// group, are the same in all formats. Format 0 is any.
-func CheckFormat(format uint64, dependsOnIt bool) error {
-	if format > Format || dependsOnIt && format != 0 && format < OldestFormat {
+// CheckFormat is CheckReadable.
+//
+// Deprecated: Use CheckReadable. The second argument has no effect.
+func CheckFormat(format uint64, _ bool) error { return CheckReadable(format) }
+
+// CheckReadable returns a *FormatError if the format is too new. All older ones stay readable.
+func CheckReadable(format uint64) error {
+	if format > Format {
 		return &FormatError{RequiredFormat: format}
 	}
 	return nil

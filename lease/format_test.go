@@ -24,7 +24,7 @@ func TestOldFormats(t *testing.T) {
 	if *update {
 		writeFormat(t)
 	}
-	for format := OldestFormat; format <= Format; format++ {
+	for format := 1; format <= Format; format++ {
 		text, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.log", format))
 		if err != nil {
 			t.Fatal(err)

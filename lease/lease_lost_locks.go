@@ -21,7 +21,7 @@ type lostLock struct {
 
 // noteLostLock records that a lock is taken from a lease. A repeat has no effect.
 func (s *State) noteLostLock(l *lease, lost lostLock) {
-	if slices.Contains(l.lostLocks, lost) {
+	if slices.Contains(l.lostLocks, lost) || s.followsOldRule(oldUnreportedLosses) {
 		return
 	}
 	s.forgetLostLock(l, lost.lock, math.MaxUint64)

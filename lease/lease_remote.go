@@ -137,8 +137,8 @@ func (s *State) CompleteResult(of ID, r *leasepb.Result) *leasepb.Result {
 
 // mayStayIdle reports whether a remote lease for this lease may stay idle. A one-shot lease ends with
 // its last lock, so its home group must hear of that at once.
-func (l *lease) mayStayIdle() bool {
-	return l.staysIdle || !l.isRemote && !l.isOneShot
+func (s *State) mayStayIdle(l *lease) bool {
+	return l.staysIdle || !l.isRemote && !l.isOneShot && !s.followsOldRule(oldNoIdleLeases)
 }
 
 // hasLostLockIn reports whether a lock of a namespace was taken from the lease by force. When the lease

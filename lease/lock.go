@@ -257,7 +257,9 @@ func (s *State) grantFromQueue(l *lockRecord) bool {
 			return true
 		default:
 			passed = p.arrivalNumber
-			l.queue.passedArrival = passed
+			if !s.followsOldRule(oldQueueScan) {
+				l.queue.passedArrival = passed
+			}
 		}
 	}
 	return false
@@ -307,12 +309,16 @@ func (s *State) indexChangedLocks() {
 	if t.indexedCount == len(changed) {
 		return
 	}
-	if s.counter == t.counterBefore {
+	hasOwnIndex := !s.followsOldRule(oldSharedIndex)
+	if hasOwnIndex && s.counter == t.counterBefore {
 		s.nextNumber()
 	}
 	t.counterBefore = s.counter
 	for _, l := range changed[t.indexedCount:] {
 		l.changeNoted = false
+		if !hasOwnIndex {
+			continue
+		}
 		if l.isUnused() {
 			s.keepRemovedLockIndex(l.name)
 		} else {
@@ -337,6 +343,9 @@ func removedIndexSlot(name lockName) uint64 {
 // raiseIndexes raises the indexes of all locks above those that they had in another
 // group, in another format, or before a restore (R16).
 func (s *State) raiseIndexes() {
+	if s.followsOldRule(oldSharedIndex) {
+		return
+	}
 	s.lockIndexes.least = s.counter
 	s.scratch.counterBefore = s.counter // later changes of this entry get a greater index
 }
@@ -344,6 +353,9 @@ func (s *State) raiseIndexes() {
 // indexOfRemovedLock returns the index of a lock without a record. It is not below any
 // token that was granted for the lock.
 func (s *State) indexOfRemovedLock(name lockName) uint64 {
+	if s.followsOldRule(oldSharedIndex) {
+		return s.counter
+	}
 	if s.lockIndexes.removed == nil {
 		return s.lockIndexes.least
 	}
@@ -355,7 +367,7 @@ func (s *State) indexOfRemovedLock(name lockName) uint64 {
 func (s *State) LockIndex(namespace, name string) uint64 {
 	n := lockName{namespace: namespace, lock: name}
 	l := s.lockRecord(n)
-	if l == nil {
+	if l == nil || s.followsOldRule(oldSharedIndex) {
 		return s.indexOfRemovedLock(n)
 	}
 	return max(s.lockIndexes.least, l.index)

@@ -42,10 +42,14 @@ func lessLockDelay(a, b *lockDelay) bool {
 // counter.
 func (s *State) startLockDelay(l *lockRecord, p *lockEntry, delayMillis int64) {
 	c := &lockDelay{index: s.counter, name: l.name, delayMillis: delayMillis, mode: p.mode}
+	limit := maxLockDelays
+	if s.followsOldRule(oldSingleLockDelay) {
+		c.mode, limit = modeExclusive, 1
+	}
 	if c.mode == modePermit {
 		c.permits = p.permits
 	}
-	if running := len(l.lockDelays); running >= maxLockDelays {
+	if running := len(l.lockDelays); running >= limit {
 		last := l.lockDelays[running-1]
 		c.delayMillis, c.permits = max(c.delayMillis, last.delayMillis), c.permits+last.permits
 		s.endLockDelay(l, last)

@@ -306,6 +306,9 @@ func (cmd forceRelease) apply(s *State) *leasepb.Result {
 // of the leases do not know it yet. Leases with their home here are named too: a move can take their
 // home away before the locks are released.
 func (s *State) unnotedLosses(cmd *leasepb.ForceRelease) (losses []*leasepb.LostLock) {
+	if s.followsOldRule(oldUnreportedLosses) {
+		return nil
+	}
 	isUnnoted := func(p *lockEntry) bool { return p.token > cmd.NotedToken }
 	if !slices.ContainsFunc(s.scratch.releasedEntries, func(p *lockEntry) bool { return isUnnoted(p) && s.leaseRecord(p.lease).isRemote }) {
 		return nil

@@ -199,7 +199,7 @@ func (c *moveSplit) moveHomeLeases() {
 			moved.remoteNamespaces = addRemoteNamespaces(moved.remoteNamespaces, c.decisionNumber, namespaces...)
 			stays.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
 			l = &moved
-			stays.generation, stays.staysIdle = from.generation, l.mayStayIdle()
+			stays.generation, stays.staysIdle = from.generation, from.mayStayIdle(l)
 			from.leases.Set(stays)
 			from.indexLease(stays, indexed)
 		}
@@ -227,7 +227,7 @@ func (c *moveSplit) createRemoteLeases() {
 			goes.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
 			c.stayingState.setRemoteNamespaces(l, addRemoteNamespaces(l.remoteNamespaces, c.decisionNumber, namespaces...))
 		}
-		goes.staysIdle = l.mayStayIdle()
+		goes.staysIdle = c.stayingState.mayStayIdle(l)
 		c.movingState.leases.Set(goes)
 		c.movingState.indexLease(goes, indexed)
 	}

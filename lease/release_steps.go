@@ -57,13 +57,16 @@ func (s *State) applyReleaseStep(key *leasepb.IdempotencyKey, cmd release) *leas
 		return refuseWith(leasepb.Code_INVALID, "the step of a release has no idempotency key")
 	}
 	hash, home := KeyHash(key.Hash), IDFromBytes(cmd.Lease).HomeHash()
+	if len(key.CanonicalHash) > 0 {
+		hash = KeyHash(key.CanonicalHash)
+	}
 	switch {
 	case cmd.Step == leasepb.ReleaseStep_RELEASE_STEP_FORGET:
 		if k := s.keyRecord(home, hash); k != nil && k.releaseNumber == cmd.ReleaseNumber {
 			s.deleteKeyRecord(k)
 		}
 		return &leasepb.Result{}
-	case s.hasKeyWithoutSteps(hash, cmd):
+	case s.hasKeyWithoutSteps(hash, cmd), s.hasKeyWithoutSteps(KeyHash(key.Hash), cmd): // see keyHashes
 		return &leasepb.Result{HasKeyWithoutSteps: true}
 	case cmd.Step == leasepb.ReleaseStep_RELEASE_STEP_PART:
 		return s.releasePart(hash, cmd.Release)

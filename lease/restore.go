@@ -20,7 +20,7 @@ var wholeHashSpace = hashRanges{{First: 0, Last: ^uint64(0)}}
 // namespace must be in one of them.
 func mergeGroups(groups []*State, least uint64) (*State, error) {
 	s := New()
-	s.isInitialized = true
+	s.isInitialized, s.format = true, OldestFormat
 	for _, g := range groups {
 		s.runAsEntry(func() { s.mergeExportedRange(&ExportedRange{state: g}) })
 	}

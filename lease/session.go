@@ -109,7 +109,9 @@ func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
 
 // setKeyRecord stores a new record, or one that replaces another.
 func (s *State) setKeyRecord(k *keyRecord) {
-	k.lockEntries = withoutMetadata(k.lockEntries)
+	if !s.followsOldRule(oldKeyRecords) {
+		k.lockEntries = withoutMetadata(k.lockEntries)
+	}
 	if old, replaced := s.keyRecords.Set(k); replaced {
 		s.derived.recordBytes -= old.sizeBytes()
 	}
@@ -295,15 +297,15 @@ func (s *State) isKeyReused(of ID, w *trackedAttempt) bool {
 
 // isKeyOfOther reports whether another attempt than a has brought a key.
 func (s *State) isKeyOfOther(k *keyRecord, a AttemptID) bool {
-	return k.attemptID != (AttemptID{}) && k.attemptID != a
+	return k.attemptID != (AttemptID{}) && k.attemptID != a && !s.followsOldRule(oldKeyRecords)
 }
 
 // keyHashes returns the hashes by which the key and the body are recognized.
 func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body KeyHash) {
 	hash, body = KeyHash(k.Hash), KeyHash(k.BodyHash)
-	// Nodes of v0.2.0 also send the hashes over the exact text of the request, as v0.1.0 did. A key
-	// that was stored under such a hash is found by it.
-	if len(k.CanonicalHash) == 0 || s.keyRecord(home, hash) != nil {
+	// Hash and BodyHash cover the exact text of the request. A key that format 1 stored under them is still found by
+	// them, or a retry after the upgrade would be granted a second time.
+	if len(k.CanonicalHash) == 0 || s.keyRecord(home, hash) != nil || s.followsOldRule(oldSpelledKeys) {
 		return hash, body
 	}
 	return KeyHash(k.CanonicalHash), KeyHash(k.CanonicalBodyHash)
@@ -312,6 +314,9 @@ func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body Ke
 // applyAndRemember applies a command with a new key. It stores the key if the command
 // succeeds or waits.
 func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
+	if s.followsOldRule(oldKeyRecords) {
+		k.attemptID = AttemptID{}
+	}
 	s.scratch.keyHash = &k.hash
 	result := op.apply(s)
 	switch result.Code {

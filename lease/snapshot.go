@@ -159,7 +159,7 @@ func (c *snapshotCodec) readHeader() {
 		c.failCorrupt("not a snapshot")
 	default:
 		c.format = uint64(head[len(snapshotMagic)])
-		c.err = CheckFormat(c.format, false)
+		c.err = CheckReadable(c.format)
 	}
 }
 

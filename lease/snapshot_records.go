@@ -29,9 +29,9 @@ const (
 	recordStagedRange
 	recordChunk
 	recordExportedRangeEnd
-	recordIndexes
-	recordPartlyReleasedLease
-	recordLostLock
+	recordIndexes             // since format 2
+	recordPartlyReleasedLease // since format 2
+	recordLostLock            // since format 3
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -48,7 +48,6 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 		codeNumber(c, &s.lastArrivalNumber)
 		c.codeFlags(&s.isInitialized)
 		codeList(c, (*[]HashRange)(&s.activeRanges), (*HashRange).code)
-		c.checkFormat(c.format, s.isInitialized || len(s.activeRanges) > 0)
 		c.endRecord()
 	}
 	if c.hasRecord(recordIndexes, s.lockIndexes.least != 0 || s.lockIndexes.removed != nil) {
@@ -61,13 +60,6 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	codeTree(c, recordTransaction, s.transactions, (*transaction).code)
 	codeTree(c, recordEndedLease, s.endedLeases, (*endedLease).code)
 	codeTree(c, recordKey, s.keyRecords, (*keyRecord).code)
-}
-
-// checkFormat fails if this version cannot read the records that follow.
-func (c *snapshotCodec) checkFormat(format uint64, dependsOnIt bool) {
-	if c.isReading && c.err == nil {
-		c.err = CheckFormat(format, dependsOnIt)
-	}
 }
 
 // codeTree writes the records of a tree, or reads them into it.
@@ -151,9 +143,11 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced)
 	codeList(c, &l.metadata, (*metadataPair).code)
 	codeList(c, &l.remoteNamespaces, (*remoteNamespace).code)
-	codeNumber(c, &l.promisedMillis)
-	c.codeSharedText(&l.madeBy)
-	codeNumber(c, &l.remainingMillis)
+	if c.format >= 3 {
+		codeNumber(c, &l.promisedMillis)
+		c.codeSharedText(&l.madeBy)
+		codeNumber(c, &l.remainingMillis)
+	}
 	c.endRecord()
 	codeSlice(c, recordLostLock, &l.lostLocks, (*lostLock).code)
 	if c.hasRecord(recordPartlyReleasedLease, l.endRecord != nil) {
@@ -176,7 +170,9 @@ func (p *metadataPair) code(c *snapshotCodec) {
 func (f *remoteNamespace) code(c *snapshotCodec) {
 	c.codeSharedText(&f.namespace)
 	codeNumber(c, &f.decisionNumber)
-	c.codeFlags(&f.isClosed)
+	if c.format >= 4 {
+		c.codeFlags(&f.isClosed)
+	}
 }
 
 func (n *lockName) code(c *snapshotCodec) {
@@ -192,12 +188,16 @@ func (l *lockRecord) code(c *snapshotCodec) {
 		passed = l.queue.passedArrival
 	}
 	hasLockDelay, isUnfinished, hasPassed := len(l.lockDelays) > 0, l.unfinishedNumber != 0, passed != 0
-	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed)
+	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed) // The last two are set from format 2 on.
 	if hasLockDelay {
 		l.codeLockDelays(c)
 	}
-	codeNumber(c, &l.index)
-	codeNumber(c, &l.permitLimit)
+	if c.format >= 2 {
+		codeNumber(c, &l.index)
+	}
+	if c.format >= 3 { // Before, only the lock's entries had the limit.
+		codeNumber(c, &l.permitLimit)
+	}
 	if isUnfinished {
 		codeNumber(c, &l.unfinishedNumber)
 	}
@@ -225,6 +225,10 @@ func (l *lockRecord) code(c *snapshotCodec) {
 }
 
 func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
+	if c.format < 3 {
+		l.codeSingleLockDelay(c)
+		return
+	}
 	codeList(c, &l.lockDelays, func(item **lockDelay, c *snapshotCodec) {
 		if c.isReading {
 			*item = &lockDelay{name: l.name}
@@ -275,7 +279,7 @@ func (x *intent) code(c *snapshotCodec) {
 	c.endRecord()
 }
 
-// code writes or reads the recipients of a grant, up to the end of the record.
+// code writes or reads the recipients of a grant, up to the end of the record. Format 1 has none.
 func (as *trackedAttempts) code(c *snapshotCodec) {
 	for i := 0; i < len(*as) || c.isReading && len(c.fields) > 0; i++ {
 		if c.isReading {
@@ -306,14 +310,16 @@ func (w *requestedLock) code(c *snapshotCodec) {
 	codeNumber(c, &w.mode)
 	codeNumber(c, &w.permits)
 	codeNumber(c, &w.permitLimit)
-	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit)
+	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit) // The last two are set from format 3 on.
 }
 
 func (r *queuedRequest) code(c *snapshotCodec) {
 	codeNumber(c, &r.arrivalNumber)
 	r.transactionID.code(c)
 	r.pendingAcquire.code(c)
-	codeSigned(c, &r.queuedAtMillis)
+	if c.format >= 2 {
+		codeSigned(c, &r.queuedAtMillis)
+	}
 	c.endRecord()
 }
 
@@ -343,7 +349,7 @@ func codeTexts(c *snapshotCodec, list *[]string) {
 func (e *endedLease) code(c *snapshotCodec) {
 	c.codeBytes(e.id[:])
 	isExpired, hasKey, isForced := e.eventType == leasepb.EventType_EVENT_EXPIRED, e.keyHash != nil, e.eventType == leasepb.EventType_EVENT_FORCED
-	c.codeFlags(&isExpired, &hasKey, &isForced)
+	c.codeFlags(&isExpired, &hasKey, &isForced) // The last is set from format 3 on.
 	if c.isReading {
 		e.eventType = endEventType(isExpired, isForced)
 	}
@@ -381,8 +387,10 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.index)
 	codeList(c, &k.notHeldLocks, (*lockName).code)
 	codeTexts(c, &k.remoteNamespaces)
-	codeNumber(c, &k.attemptID.Boot)
-	codeNumber(c, &k.attemptID.Number)
+	if c.format >= 3 {
+		codeNumber(c, &k.attemptID.Boot)
+		codeNumber(c, &k.attemptID.Number)
+	}
 	c.endRecord()
 	codePointers(c, recordKeyEntry, &k.lockEntries, (*lockEntry).codeEnded)
 }
@@ -393,7 +401,9 @@ func (p *ExportedRange) codeFrozen(c *snapshotCodec) {
 	}
 	codeNumber(c, &p.moveNumber)
 	codeNumber(c, &p.state.format)
-	c.checkFormat(p.state.format, true)
+	if p.state.format > c.format {
+		c.failCorrupt("an exported range of format %d in a snapshot of format %d", p.state.format, c.format)
+	}
 	c.endRecord()
 	p.codeRecords(c)
 }

@@ -89,7 +89,7 @@ func New() *State {
 	return &State{
 		recordBudget: defaultRecordBudget,
 		replicatedState: replicatedState{
-			format:         OldestFormat,
+			format:         firstFormat,
 			leases:         newOrderedTree(lessLease),
 			locks:          newOrderedTree(lessLockRecord),
 			queuedRequests: newOrderedTree(lessQueuedRequest),

@@ -35,6 +35,9 @@ const (
 // stateBytes returns the size of the group's records, in O(1). Records that are few or
 // short-lived are not counted.
 func (s *State) stateBytes() int64 {
+	if s.followsOldRule(oldGroupSize) {
+		return s.derived.recordBytes
+	}
 	return s.derived.recordBytes + lockDelayBytes*int64(s.derived.lockDelays.Len()) + lostLockBytes*int64(s.derived.lostLockCount) +
 		namespaceBytes*int64(s.derived.namespaces.Len()) + remoteNamespaceBytes*int64(s.derived.remoteNamespaces.Len())
 }
@@ -113,8 +116,8 @@ func (s *State) refuseIfFull() *leasepb.Result {
 	if quota := s.scratch.command.GetMaxGroupBytes(); quota > 0 {
 		most = min(most, quota)
 	}
-	if s.stateBytes() < most {
+	if s.stateBytes() < most || s.followsOldRule(oldUnboundedWork) {
 		return nil
 	}
-	return refuseWith(leasepb.Code_GROUP_FULL, fmt.Sprintf("its records have %d MiB, the most that is allowed; release locks, add groups to the cluster, or raise max-group-bytes", most>>20))
+	return refuseWith(s.groupFullCode(), fmt.Sprintf("its records have %d MiB, the most that is allowed; release locks, add groups to the cluster, or raise max-group-bytes", most>>20))
 }

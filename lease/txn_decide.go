@@ -126,7 +126,7 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 			lease: l.id, lock: w.lock, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit,
 			owner: t.owner, metadata: t.metadata, token: tokens[i], grantedAtMillis: s.scratch.command.GetAtUnixMs(),
 		}
-		if v := voted[i]; v.AtUnixMs != 0 {
+		if v := voted[i]; v.AtUnixMs != 0 && !s.followsOldRule(oldVotes) {
 			granted[i].owner, granted[i].grantedAtMillis = v.Owner, v.AtUnixMs
 		}
 		done.unacknowledged = insertName(done.unacknowledged, w.lock.namespace)
@@ -138,7 +138,8 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	allHeld := true // before the transaction
 	for i, w := range t.requestedLocks {
 		s.forgetLostLock(l, w.lock, tokens[i])
-		allHeld = allHeld && (!w.needsGrant || voted[i].GetAtUnixMs() != 0)
+		wasHeldRemotely := voted[i].GetAtUnixMs() != 0 && !s.followsOldRule(oldRemoteRepeats)
+		allHeld = allHeld && (!w.needsGrant || wasHeldRemotely)
 	}
 	first := !l.ttlStarted
 	s.startLeaseTTL(l)

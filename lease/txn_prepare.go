@@ -97,6 +97,10 @@ func (s *State) resolveIntent(le *lease, x *intent, granted bool, to trackedAtte
 // recheckDependentRequests schedules a recheck of the queued Prepares that depend on a
 // lock: they also wait until its intent is removed.
 func (s *State) recheckDependentRequests(l *lockRecord) {
+	if s.followsOldRule(oldQueueScan) {
+		s.recheckAllWaitsOfHolders(l)
+		return
+	}
 	for _, r := range s.preparesDependingOn(l.name) {
 		k := s.mutableLock(r.anchorLock())
 		k.queue.passedArrival = min(k.queue.passedArrival, r.arrivalNumber-1)
@@ -192,7 +196,7 @@ func (s *State) createIntents(a *acquireContext) []*lockEntry {
 // promisedEntry returns the grant with which a participant votes: the intent, or the
 // holder if the lease already holds the lock.
 func (s *State) promisedEntry(x *intent) *lockEntry {
-	if x.alreadyHeld {
+	if x.alreadyHeld && !s.followsOldRule(oldVotes) {
 		return s.lockEntry(x.lease, x.lock)
 	}
 	return &x.lockEntry
