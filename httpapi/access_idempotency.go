@@ -30,7 +30,7 @@ func (x *requestContext) newAccessRequest(r *http.Request, meaning ...string) (*
 	}
 	req := &accessRequest{}
 	if hashes != nil {
-		req.key = &access.IdempotencyKey{Hash: hashes.Hash, BodyHash: hashes.BodyHash}
+		req.key = &access.IdempotencyKey{Hash: hashes.CanonicalHash, BodyHash: hashes.CanonicalBodyHash}
 	}
 	req.ctx = access.WithIdempotencyKey(r.Context(), req.key)
 	return req, nil

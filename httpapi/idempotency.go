@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,7 +34,18 @@ func (x *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) 
 		return nil, invalidField(idempotencyHeader, idempotencyHeaderRules)
 	}
 	scope := append([]string{x.caller.Scope(), r.Method, x.matchedRoute.path, key}, x.pathVars[:]...)
-	return &leasepb.IdempotencyKey{Hash: truncatedHash(joinUnambiguously(scope...)), BodyHash: truncatedHash(meaning())}, nil
+	// New keys are stored under the canonical hashes. The other two cover the request as the client spelled it, and
+	// find the keys that v0.1.0 has stored.
+	body := x.body.Bytes()
+	if r.URL.RawQuery != "" {
+		body = slices.Concat(body, []byte("?"+r.URL.RawQuery))
+	}
+	return &leasepb.IdempotencyKey{
+		Hash:              truncatedHash(joinUnambiguously(x.caller.Scope(), r.Method, r.URL.EscapedPath(), key)),
+		BodyHash:          truncatedHash(body),
+		CanonicalHash:     truncatedHash(joinUnambiguously(scope...)),
+		CanonicalBodyHash: truncatedHash(meaning()),
+	}, nil
 }
 
 // joinUnambiguously joins texts with their lengths, so that no two lists of texts give

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -105,8 +106,19 @@ func TestAKeyBelongsToPathMethodAndBody(t *testing.T) {
 		"lease with a TTL": {[3]string{"/v1/leases", `{}`, "k"}, [3]string{"/v1/leases", `{"ttl":"5s"}`, "k"}, true, false},
 	} {
 		a, b := ask(test.first[0], test.first[1], test.first[2]), ask(test.second[0], test.second[1], test.second[2])
-		if scope, body := bytes.Equal(a.Hash, b.Hash), bytes.Equal(a.BodyHash, b.BodyHash); scope != test.scope || body != test.body {
+		if scope, body := bytes.Equal(a.CanonicalHash, b.CanonicalHash), bytes.Equal(a.CanonicalBodyHash, b.CanonicalBodyHash); scope != test.scope || body != test.body {
 			t.Errorf("%s: same scope %v, same body %v", name, scope, body)
 		}
+	}
+}
+
+// v0.1.0 stored a key under the hashes of the path and the body as the client sent them.
+func TestKeyOfFormat1IsFound(t *testing.T) {
+	svc := new(fakeService)
+	n := start(t, svc)
+	n.ask("POST", acquirePath, `{}`, "Idempotency-Key", "k")
+	const want = "09cd6143c7dbca74bee4b1b126645723 44136fa355b3678a1146ad16f7e8649e"
+	if got := fmt.Sprintf("%x %x", svc.last().Key.Hash, svc.last().Key.BodyHash); got != want {
+		t.Errorf("hashes %s, v0.1.0 has %s", got, want)
 	}
 }

@@ -300,6 +300,10 @@ func (n *Node) QueueChange(ctx context.Context, req api.ChangeRequest, key *leas
 	if err := n.checkRemovalQuorum(req); err != nil {
 		return "", err
 	}
+	key, err := n.changeKey(ctx, key)
+	if err != nil {
+		return "", err
+	}
 	e, answer, err := n.core.NewChange(req, key)
 	return finishRequest(ctx, n.Router, e, answer, err)
 }

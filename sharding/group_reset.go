@@ -36,6 +36,9 @@ func (r *Router) ResetGroup(ctx context.Context, req api.GroupReset, key *leasep
 	if change.FirstCounter, err = r.firstResetCounter(t); err != nil {
 		return "", err
 	}
+	if key, err = r.changeKey(ctx, key); err != nil {
+		return "", err
+	}
 	e, answer, err := r.core.newChange(change, key)
 	id, err := finishRequest(ctx, r, e, answer, err)
 	if err != nil {

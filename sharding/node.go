@@ -203,6 +203,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
+	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })
 	n.backgroundWork.Go(func() { n.adviseLeaderless(ctx) })
 	n.backgroundWork.Go(func() { n.watchDeadlocks(ctx) })
 	if !certificates.ProveNames() {

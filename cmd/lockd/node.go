@@ -82,7 +82,7 @@ func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.P
 		return nil, err
 	}
 	return storage.OpenPebble(storage.PebbleConfig{
-		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, OldestFormat: lease.OldestFormat, Logger: logger, OnFatal: fatal,
+		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, Logger: logger, OnFatal: fatal,
 	})
 }
 

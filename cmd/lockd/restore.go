@@ -180,7 +180,7 @@ func (r *restoreOptions) restoreDataDirs(ctx context.Context, stdout io.Writer, 
 	var survivors sharding.SurvivorsSummary
 	var from []sharding.DataDir
 	for _, path := range r.dataDirs {
-		store, err := storage.OpenReadOnly(storage.PebbleConfig{FS: vfs.Default, Dir: path, NewestFormat: lease.Format, OldestFormat: lease.OldestFormat, Logger: logger})
+		store, err := storage.OpenReadOnly(storage.PebbleConfig{FS: vfs.Default, Dir: path, NewestFormat: lease.Format, Logger: logger})
 		if err != nil {
 			return survivors.RestoreSummary, err
 		}

@@ -71,6 +71,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 // proposeCommand proposes a command of the leader itself. done is called when it was applied,
 // or has failed, unless the leadership ends before that.
 func (l *shardLeader) proposeCommand(cmd *leasepb.Command, done func(err error)) {
+	cmd.Format = max(cmd.Format, lease.OldestFormat)
 	cmd.Term, cmd.AtUnixMs = l.term, l.shard.requests.WallClock().UnixMilli()
 	data := shardpb.MustMarshal(cmd)
 	if len(data) > lease.MaxCommandBytes {
@@ -141,7 +142,7 @@ func (l *shardLeader) reportUnusedNamespaces() {
 func (l *shardLeader) claimInitialRanges() {
 	var format uint64 // that all nodes support
 	if t := l.shard.requests.Topology(); t != nil && t.Group(l.shard.id) != nil {
-		format = t.ClusterFormat
+		format = max(t.ClusterFormat, lease.OldestFormat)
 	}
 	if !l.isUninitialized() && l.shard.State.Format() >= format || l.now < l.claimRangesAt {
 		return

@@ -55,6 +55,7 @@ type command struct {
 
 func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command {
 	j := &command{requests: c, cmd: cmd, acquire: cmd.GetAcquire(), attempt: c.NewAttempt(), waitEnd: began, hasClientKey: cmd.Key != nil}
+	cmd.Format = max(cmd.Format, lease.OldestFormat)
 	switch {
 	case cmd.GetCancel() != nil:
 	case c.Topology().ClusterFormat >= lease.SessionFormat:

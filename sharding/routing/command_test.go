@@ -184,7 +184,7 @@ func TestR27KeyInPlaceOfANumberDuringAnUpgrade(t *testing.T) {
 	core.AdoptedTopology.Publish(&Topology{ClusterFormat: lease.SessionFormat - 1})
 	j := newCommand(core, withLease(0), 0)
 	first, again, other := sentCommand(t, j, Target{}), sentCommand(t, j, Target{}), sentCommand(t, newCommand(core, withLease(0), 0), Target{})
-	if first.Format != 0 || first.Request != nil || !bytes.Equal(first.Key.Hash, again.Key.Hash) || bytes.Equal(first.Key.Hash, other.Key.Hash) {
+	if first.Format != lease.OldestFormat || first.Request != nil || !bytes.Equal(first.Key.Hash, again.Key.Hash) || bytes.Equal(first.Key.Hash, other.Key.Hash) {
 		t.Errorf("sent %v, then %v, and for another request %v", first, again, other)
 	}
 }

@@ -36,6 +36,7 @@ func (m *Message) question(time.Duration, Target) Question {
 	if p := m.Command.GetPrepare(); p != nil {
 		p.Acquire.Attempt.SendCount++ // an answer to an earlier send is ignored
 	}
+	m.Command.Format = max(m.Command.Format, lease.OldestFormat)
 	return Question{Command: shardpb.MustMarshal(m.Command)}
 }
 

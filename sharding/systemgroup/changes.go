@@ -181,7 +181,7 @@ func (s *StateMachine) setChangeState(a *shardpb.SetChangeState, at int64) *shar
 	switch {
 	case c == nil || IsFinished(c):
 		return refusedResult("", "change c%d is over", a.GetChange())
-	case a.State == shardpb.ChangeState_CHANGE_DONE && c.Cancelled:
+	case a.State == shardpb.ChangeState_CHANGE_DONE && c.Cancelled && !s.followsOldRule(oldLateCancels):
 		return refusedResult("", "change c%d was cancelled before it was done", a.Change)
 	}
 	c = edited(&s.State.Changes, c)
@@ -250,7 +250,7 @@ func (s *StateMachine) dropGroup(id uint64) *shardpb.SystemApplied {
 	if used || s.findGroup(id) == nil {
 		return refusedResult("", "group %d still has ranges or moves, or does not exist", id)
 	}
-	if c := s.currentChange(); c == nil || !removesGroup(c, id) {
+	if c := s.currentChange(); (c == nil || !removesGroup(c, id)) && !s.followsOldRule(oldLateCancels) {
 		return refusedResult("", "the removal of group %d was cancelled", id)
 	}
 	s.State.Groups = slices.DeleteFunc(slices.Clone(s.State.Groups), func(g *shardpb.Group) bool { return g.Group == id })

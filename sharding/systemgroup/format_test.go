@@ -29,7 +29,7 @@ func TestOldFormatsOfTheSystemGroup(t *testing.T) {
 	if *update {
 		writeSystemFormat(t)
 	}
-	for format := lease.OldestFormat; format <= lease.Format; format++ {
+	for format := 1; format <= lease.Format; format++ {
 		log, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.log", format))
 		if err != nil {
 			t.Fatal(err)

@@ -85,7 +85,7 @@ func (s *StateMachine) setNodeFlags(c *shardpb.Change, begins bool) {
 			n.Draining = !draining
 		case begins && n.Draining != draining:
 			n.Draining = draining
-		case begins:
+		case begins && !s.followsOldRule(oldLateCancels):
 			c.Replaced = 1 // there is nothing to undo
 		}
 	}
@@ -117,7 +117,7 @@ func (s *StateMachine) isCancellable(c *shardpb.Change) bool {
 		n := s.findNode(c.Node)
 		return c.State == shardpb.ChangeState_CHANGE_QUEUED || n != nil && !n.Retired
 	case shardpb.ChangeKind_CHANGE_REMOVE_GROUP:
-		return c.State == shardpb.ChangeState_CHANGE_QUEUED || s.findGroup(c.Group) != nil
+		return c.State == shardpb.ChangeState_CHANGE_QUEUED || s.findGroup(c.Group) != nil || s.followsOldRule(oldLateCancels)
 	}
 	return true
 }
@@ -244,7 +244,7 @@ func (s *StateMachine) raiseFormat() error {
 		s.hasNewFormat = s.State.Format != 0
 		s.State.Format = common
 	}
-	return lease.CheckFormat(s.State.Format, true)
+	return lease.CheckReadable(s.State.Format)
 }
 
 // formatRefusal returns why a process cannot become a node of the cluster, or nil if it

@@ -49,6 +49,7 @@ type StateMachine struct {
 	term              uint64     // in which this replica leads, or 0
 	bootstrapProposed bool       // a Bootstrap is proposed and not yet applied
 	bootstrapRetryAt  time.Duration
+	raiseRetryAt      time.Duration      // of raiseOldNodes
 	controller        *clusterController // nil unless this replica leads
 	countdowns        countdowns         // of the term in which this replica leads
 
@@ -104,7 +105,7 @@ func decodeSystemCommand(data []byte) (*shardpb.SystemCommand, error) {
 	if err := proto.Unmarshal(data, cmd); err != nil {
 		return nil, err
 	}
-	if err := lease.CheckFormat(cmd.Format, false); err != nil {
+	if err := lease.CheckReadable(cmd.Format); err != nil {
 		return nil, err
 	}
 	if cmd.Op == nil {
@@ -123,7 +124,8 @@ func (s *StateMachine) bootstrap(b *shardpb.Bootstrap) *shardpb.SystemApplied {
 		Cluster: b.Cluster, Secret: b.Secret, Epoch: 1, Groups: b.Groups, Nodes: b.Nodes, Replication: b.Replication, System: &shardpb.Group{},
 		Access: b.Access, LeaseKey: b.LeaseKey, OldLeaseKeys: b.OldLeaseKeys,
 	}
-	if len(b.Nodes) == 1 || b.LongestTtlMs > 0 { // v0.2.0 began to count later in a cluster of several nodes
+	// Up to v0.2.0, only a cluster of one node began with a bound for its TTLs. Others get it from countEarlierTTLs.
+	if b.LongestTtlMs > 0 || len(b.Nodes) == 1 && !oldUncountedTTLs.appliesTo(b.Nodes[0].Format) {
 		s.raiseLongestTTL(&shardpb.RaiseLongestTTL{TtlMs: b.LongestTtlMs, CountedAll: true})
 	}
 	if b.GrantPauseMs > 0 {
@@ -172,7 +174,7 @@ func (s *StateMachine) registerNode(n *shardpb.Node) *shardpb.SystemApplied {
 	if known.GetName() != n.Name {
 		return refusedResult("", "there is no node %q with raft id %d", n.GetName(), n.GetId())
 	}
-	if known.Store != "" && known.Store != n.Store {
+	if known.Store != "" && known.Store != n.Store && !s.followsOldRule(oldLastStoreWins) {
 		return refusedResult("", "node %q has another data directory", n.Name)
 	}
 	own := edited(&s.State.Nodes, known)
@@ -250,6 +252,8 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 	switch {
 	case s.term == 0 || s.bootstrapProposed:
 		return nil, 0
+	case s.State.Cluster != "" && s.State.Format < lease.OldestFormat:
+		return s.raiseOldNodes(now)
 	case s.State.Cluster != "":
 		proposals, wake = s.controller.collectProposals(now)
 		expired, next := s.collectExpired(now)
@@ -301,7 +305,7 @@ func (s systemSnapshot) Encode(w io.Writer) error {
 func (s *StateMachine) Restore(r io.Reader) (install func(), err error) {
 	raw, err := io.ReadAll(r)
 	state := &shardpb.SystemState{}
-	if err := cmp.Or(err, proto.Unmarshal(raw, state), lease.CheckFormat(state.GetFormat(), true)); err != nil {
+	if err := cmp.Or(err, proto.Unmarshal(raw, state), lease.CheckReadable(state.GetFormat())); err != nil {
 		return nil, fmt.Errorf("system group: snapshot: %w", err)
 	}
 	return func() {

@@ -1,0 +1,56 @@
+package systemgroup
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"lockd/consensus"
+	"lockd/lease"
+	"lockd/sharding/shardpb"
+)
+
+// The system group replays old entries by the rules of their format, as data groups do (lease/old_formats.go). This
+// file has the rules of the formats before lease.OldestFormat, and the step that leaves those formats.
+
+// An oldRule is a behaviour that has changed. Its value is the last format that had it.
+type oldRule uint64
+
+const (
+	// oldLastStoreWins: a node may register with another data directory than before.
+	oldLastStoreWins oldRule = 1
+	// oldLateCancels: a cancelled change can still finish, or drop its group; a removal can be cancelled after its
+	// group was dropped; and undoing a drain flips the node's flag even if the drain had not changed it.
+	oldLateCancels oldRule = 2
+	// oldUncountedTTLs: the group has no bound for the TTLs of leases.
+	oldUncountedTTLs oldRule = 2
+)
+
+// appliesTo reports whether a format is old enough for the rule to apply.
+func (r oldRule) appliesTo(format uint64) bool { return format <= uint64(r) }
+
+func (s *StateMachine) followsOldRule(r oldRule) bool { return r.appliesTo(s.State.Format) }
+
+// raiseOldNodes returns the proposals that take a cluster of an older format to lease.OldestFormat.
+//
+// The format normally rises when the last node has registered its new version. But a node may be down during the
+// upgrade, and this version cannot manage a cluster of an older format in the meantime. Such a node will not be
+// admitted again without an upgrade, so the leader registers the format in its name. An ordinary RegisterNode has the
+// same effect on replicas of v0.2.0. If it overtakes the node's own registration, the node sends that again.
+func (s *StateMachine) raiseOldNodes(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
+	if now < s.raiseRetryAt {
+		return nil, s.raiseRetryAt
+	}
+	s.raiseRetryAt = now + systemRetryPause
+	for _, n := range s.State.Nodes {
+		if n.Format >= lease.OldestFormat {
+			continue
+		}
+		raised := proto.CloneOf(n)
+		raised.Format = lease.OldestFormat
+		cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_RegisterNode{RegisterNode: &shardpb.RegisterNode{Node: raised}}}
+		// The outcome shows in the state. If the format has not risen by raiseRetryAt, the leader proposes again.
+		proposals = append(proposals, consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: s.term, Done: func(any, error) {}})
+	}
+	return proposals, s.raiseRetryAt
+}
