@@ -1049,8 +1049,10 @@ type LockQuery struct {
 	Token uint64 `protobuf:"varint,3,opt,name=token,proto3" json:"token,omitempty"`
 	Lease []byte `protobuf:"bytes,4,opt,name=lease,proto3" json:"lease,omitempty"`
 	// With wait, the answer is sent when the lock's index is greater than after.
-	Wait          bool   `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`
-	After         uint64 `protobuf:"varint,6,opt,name=after,proto3" json:"after,omitempty"`
+	Wait  bool   `protobuf:"varint,5,opt,name=wait,proto3" json:"wait,omitempty"`
+	After uint64 `protobuf:"varint,6,opt,name=after,proto3" json:"after,omitempty"`
+	// The view lists holders with greater tokens than this one.
+	HoldersAfter  uint64 `protobuf:"varint,7,opt,name=holders_after,json=holdersAfter,proto3" json:"holders_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1123,6 +1125,13 @@ func (x *LockQuery) GetWait() bool {
 func (x *LockQuery) GetAfter() uint64 {
 	if x != nil {
 		return x.After
+	}
+	return 0
+}
+
+func (x *LockQuery) GetHoldersAfter() uint64 {
+	if x != nil {
+		return x.HoldersAfter
 	}
 	return 0
 }
@@ -3759,10 +3768,13 @@ func (x *RaiseLongestTTL) GetCountedAll() bool {
 
 // LeaseKey is an old key for the proofs of leases, which nodes still accept.
 type LeaseKey struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Secret        []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	GraceMs       int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // from its replacement on, or from the last election
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Number  uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Secret  []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	GraceMs int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // from its replacement on, or from the last election
+	// Since format 6, for a key from a backup: the ids of the only leases that it proves, sorted and concatenated.
+	// Such a key without grace_ms is accepted until the next RotateLeaseKey.
+	Leases        []byte `protobuf:"bytes,4,opt,name=leases,proto3" json:"leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3816,6 +3828,13 @@ func (x *LeaseKey) GetGraceMs() int64 {
 		return x.GraceMs
 	}
 	return 0
+}
+
+func (x *LeaseKey) GetLeases() []byte {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
 }
 
 // RotateLeaseKey replaces SystemState.secret. Doing it twice has no further effect.
@@ -6973,14 +6992,15 @@ const file_shard_proto_rawDesc = "" +
 	"\fAdoptedQuery\"7\n" +
 	"\aAdopted\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
-	"\x06voters\x18\x02 \x03(\x04R\x06voters\"\x93\x01\n" +
+	"\x06voters\x18\x02 \x03(\x04R\x06voters\"\xb8\x01\n" +
 	"\tLockQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\fR\x05lease\x12\x12\n" +
 	"\x04wait\x18\x05 \x01(\bR\x04wait\x12\x14\n" +
-	"\x05after\x18\x06 \x01(\x04R\x05after\"U\n" +
+	"\x05after\x18\x06 \x01(\x04R\x05after\x12#\n" +
+	"\rholders_after\x18\a \x01(\x04R\fholdersAfter\"U\n" +
 	"\vEventsQuery\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x12\n" +
@@ -7185,11 +7205,12 @@ const file_shard_proto_rawDesc = "" +
 	"\x0fRaiseLongestTTL\x12\x15\n" +
 	"\x06ttl_ms\x18\x01 \x01(\x03R\x05ttlMs\x12\x1f\n" +
 	"\vcounted_all\x18\x02 \x01(\bR\n" +
-	"countedAll\"U\n" +
+	"countedAll\"m\n" +
 	"\bLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
-	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\"|\n" +
+	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\x12\x16\n" +
+	"\x06leases\x18\x04 \x01(\fR\x06leases\"|\n" +
 	"\x0eRotateLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
