@@ -422,6 +422,9 @@ func (n *Node) OutputLines(containing string) []string {
 	return found
 }
 
+// IsRunning tells whether a process was started and has not ended.
+func (n *Node) IsRunning() bool { return n.process.Load() != nil && !n.HasExited() }
+
 // HasExited tells whether the last started process has ended.
 func (n *Node) HasExited() bool {
 	p := n.process.Load()

@@ -21,11 +21,7 @@ func repositoryRoot() (string, error) {
 // later ones, also by other processes, come from Go's build cache.
 func BuildCommit(t T, commit string) string {
 	t.Helper()
-	source, err := extractCommit(commit)
-	if err != nil {
-		t.Fatalf("source of %s (a shallow clone needs git fetch --unshallow): %v", commit, err)
-	}
-	binary := filepath.Join(t.TempDir(), "lockd")
+	source, binary := CommitSource(t, commit), filepath.Join(t.TempDir(), "lockd")
 	// The go command keeps the binaries that it runs, but links those of go build each time.
 	if _, err := commandOutput("go", "run", "-C", source, "-exec", "cp", "./cmd/lockd", binary); err != nil {
 		t.Fatalf("build %s: %v", commit, err)
@@ -33,8 +29,17 @@ func BuildCommit(t T, commit string) string {
 	return binary
 }
 
-// extractCommit returns a directory with the files of a commit. It stays in the user's cache
-// directory, because the path of the source is part of the keys of Go's build cache.
+// CommitSource returns a directory with the files of a commit. Callers must not change it. It stays
+// in the user's cache directory, because the path of the source is part of the keys of Go's build cache.
+func CommitSource(t T, commit string) string {
+	t.Helper()
+	dir, err := extractCommit(commit)
+	if err != nil {
+		t.Fatalf("source of %s (a shallow clone needs git fetch --unshallow): %v", commit, err)
+	}
+	return dir
+}
+
 func extractCommit(commit string) (dir string, err error) {
 	root, err := repositoryRoot()
 	if err != nil {
