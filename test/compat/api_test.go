@@ -1,0 +1,83 @@
+//go:build upgrade
+
+package compat
+
+import (
+	"go/types"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+
+	"lockd/internal/proc"
+)
+
+// firstStableServerAPI is the release from which on the packages of the server are stable too.
+const firstStableServerAPI = "4852690"
+
+func isForClients(path string) bool {
+	return path == "lockd/api" || path == "lockd/client" || strings.HasPrefix(path, "lockd/client/")
+}
+
+func TestGoAPI(t *testing.T) {
+	t.Parallel()
+	current := loadPackages(t, "../..")
+	for _, r := range releases {
+		released := loadPackages(t, proc.CommitSource(t, r.commit))
+		if !slices.Contains(releasesSince(t, firstStableServerAPI), r) {
+			maps.DeleteFunc(released, func(path string, _ *types.Package) bool { return !isForClients(path) })
+		}
+		if len(released) == 0 {
+			t.Fatalf("found no packages of %s", r.name)
+		}
+		report(t, "api", r, apiDifferences(released, current))
+	}
+}
+
+// loadPackages returns the packages of a module that other modules can import, by path.
+func loadPackages(t *testing.T, dir string) map[string]*types.Package {
+	t.Helper()
+	list, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedFiles}, "./...")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var paths []string
+	for _, p := range list {
+		if p.Name != "main" && len(p.GoFiles) > 0 && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+			paths = append(paths, p.PkgPath)
+		}
+	}
+	list, err = packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes}, paths...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	loaded := make(map[string]*types.Package)
+	for _, p := range list {
+		if len(p.Errors) > 0 {
+			t.Fatalf("%s in %s: %v", p.PkgPath, dir, p.Errors)
+		}
+		loaded[p.PkgPath] = p.Types
+	}
+	return loaded
+}
+
+// apiDifferences describes the removed packages, and the incompatible changes of the others.
+func apiDifferences(released, current map[string]*types.Package) []string {
+	var all []string
+	for path, old := range released {
+		if current[path] == nil {
+			all = append(all, path+": removed")
+			continue
+		}
+		for _, change := range apidiff.Changes(old, current[path]).Changes {
+			if !change.Compatible {
+				all = append(all, path+": "+change.Message)
+			}
+		}
+	}
+	slices.Sort(all)
+	return all
+}

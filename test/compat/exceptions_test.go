@@ -1,0 +1,37 @@
+//go:build upgrade
+
+package compat
+
+// exceptions lists all accepted differences. There are two good reasons for one: the release had a wrong result,
+// or docs/stability.md says that it cannot be brought back.
+var exceptions = []exception{
+	{
+		subject: "api", releases: []string{"4852690"},
+		differences: []string{"lockd/lease: Format: value changed from 5 to *"},
+		reason:      "The constant is the newest data format.",
+	},
+	{
+		subject: "locks", releases: []string{"v0.1.0"},
+		differences: []string{"all-leases .leases: array of 0 -> array of 1"},
+		reason:      "Without a namespace, v0.1.0 listed the leases of the namespace default. Later releases list all.",
+	},
+	{
+		subject: "access", releases: []string{"v0.2.0"},
+		differences: []string{`bad-rule .field: "rules[0]" -> "rules"`},
+		reason:      "The releases contradict each other, and the later one counts.",
+	},
+	{
+		subject: "openapi", releases: []string{"v0.1.0", "v0.2.0"},
+		differences: []string{
+			"GET /v1/cluster* 200 .moves[].state value freezing: present -> removed",
+			"GET /v1/cluster* 200 .moves[].state value committed: present -> removed",
+			"GET /v1/cluster* 200 .moves[].state value purging: present -> removed",
+		},
+		reason: "Since 4852690, a move reports fewer states.",
+	},
+	{
+		subject: "openapi", releases: []string{"v0.1.0"},
+		differences: []string{"problem .code value not_implemented: present -> removed"},
+		reason:      "No request fails with this error any more.",
+	},
+}
