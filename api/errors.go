@@ -80,8 +80,9 @@ type Problem struct {
 
 	// These fields belong to LockHeld. Those of several locks are about the first
 	// one that others hold, and BlockedBy has them all.
-	Holders         []Holder       `json:"holders"`       // the first 100
-	HoldersCount    int            `json:"holders_count"` // all
+	Holders         []Holder       `json:"holders"`               // the first 100
+	HoldersCount    int            `json:"holders_count"`         // all
+	HoldersNext     uint64         `json:"holders_next,omitzero"` // as in LockState
 	QueueLength     int            `json:"queue_length"`
 	ClosedForMillis int64          `json:"closed_for_ms"` // how long a lock-delay still runs
 	Reserved        bool           `json:"reserved"`      // a multi-lock is being decided
@@ -92,6 +93,7 @@ type Problem struct {
 type BlockingLock struct {
 	LockName
 	Holders     []Holder `json:"holders"`
+	HoldersNext uint64   `json:"holders_next,omitzero"` // as in LockState
 	QueueLength int      `json:"queue_length"`
 }
 

@@ -129,10 +129,11 @@ type LockState struct {
 	Reserved     bool     `json:"reserved"` // a multi-lock is being decided
 	Mode         Mode     `json:"mode"`
 	Limit        int      `json:"limit"`
-	Holders      []Holder `json:"holders"`       // the first 100
-	HoldersCount int      `json:"holders_count"` // all
-	Queue        []Waiter `json:"queue"`         // the first 100
-	QueueLength  int      `json:"queue_length"`  // all
+	Holders      []Holder `json:"holders"`               // one page: up to 100, in order of token
+	HoldersCount int      `json:"holders_count"`         // all
+	HoldersNext  uint64   `json:"holders_next,omitzero"` // the parameter holders_after of the next page, 0 on the last one
+	Queue        []Waiter `json:"queue"`                 // the first 100
+	QueueLength  int      `json:"queue_length"`          // all
 	// ClosedForMillis is how long a lock-delay still keeps the lock closed.
 	ClosedForMillis int64  `json:"closed_for_ms"`
 	LastToken       uint64 `json:"last_token"`
@@ -210,6 +211,7 @@ type LockRead struct {
 	AfterIndex      uint64        // with Wait: answer once the lock has changed after this index
 	Wait            time.Duration // 0: answer at once
 	Token           uint64        // have the answer tell whether this token holds the lock; 0: not asked
+	HoldersAfter    uint64        // list only holders with greater tokens
 }
 
 // LocksPage asks for one page of the locks of a namespace, in order of name.

@@ -53,8 +53,8 @@ paths:
         Without `lease` a one-shot lease is made, which ends with the last lock held under it and does not run down while
         it waits. With `lease` the lock is held under that lease, which needs its keepalives also while it waits.
         Asking again with the same lease, mode and permits answers with the grant that stands, under the same token.
-        Such a repeat can leave out `owner` and `metadata`. If it names others than the lock is shown with, it is refused with
-        `mode_conflict`.
+        If such a repeat names another `owner` or other `metadata`, they replace those of the holder, or of the lease's
+        waiting request. What it leaves out or leaves empty stays as it is.
 
         When the client closes the connection, or only its own side of it, while it waits, its place in the queue goes too.
         A grant that could not be delivered is released at once, unless the request had an Idempotency-Key or another
@@ -135,6 +135,7 @@ paths:
       summary: The same, for clients that only read.
       parameters:
         - {name: token, in: query, required: true, schema: {$ref: "#/components/schemas/Token"}}
+        - {name: holders_after, in: query, description: The `holders_next` of the page before., schema: {type: integer, minimum: 0}}
       responses:
         "200": {$ref: "#/components/responses/Verification"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
@@ -189,6 +190,7 @@ paths:
           schema: {type: string, enum: [linearizable, stale], default: linearizable}
         - {name: index, in: query, description: The `index` of an earlier answer., schema: {type: integer, minimum: 0}}
         - {name: wait, in: query, description: "Needs `index`; at most 10m.", schema: {$ref: "#/components/schemas/Duration"}}
+        - {name: holders_after, in: query, description: The `holders_next` of the page before., schema: {type: integer, minimum: 0}}
       responses:
         "200":
           description: The lock. One that nobody has touched is free.
@@ -278,7 +280,7 @@ paths:
       x-lockd-needs: read
       summary: Watch what happens to the locks of a namespace.
       description: |
-        A stream of server-sent events, named `acquired`, `released`, `expired`, `queued`, `cancelled` and `forced`, with
+        A stream of server-sent events, named `acquired`, `released`, `expired`, `queued`, `cancelled`, `forced` and `updated`, with
         an `Event` as data and its index as id. A comment every 15 seconds shows that the stream lives. Events are kept
         for ten minutes; when some that were asked for are gone, an event `lost` comes first.
       parameters:
@@ -1321,7 +1323,7 @@ components:
     HeldOrConflict:
       description: |
         `lock_held`: others hold it, and did not let go within `wait`. `mode_conflict`: this lease has the lock in another
-        mode, with other permits or with another owner or metadata, or the lock has another limit now. `not_holder`: the Idempotency-Key was answered
+        mode or with other permits, or the lock has another limit now. `not_holder`: the Idempotency-Key was answered
         before, and that grant has been released since.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotHolder:
@@ -1432,12 +1434,14 @@ components:
       required: [token]
       properties:
         token: {$ref: "#/components/schemas/Token"}
+        holders_after: {$ref: "#/components/schemas/Token", description: The `holders_next` of the page before.}
     Verification:
       type: object
       required: [valid, current_tokens, last_token]
       properties:
         valid: {type: boolean}
-        current_tokens: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Token"}, description: Those of the first 100 holders; `valid` knows all.}
+        current_tokens: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Token"}, description: Those of one page of holders; `valid` knows all.}
+        holders_next: {$ref: "#/components/schemas/HoldersNext"}
         last_token: {$ref: "#/components/schemas/Index"}
     ForceReleaseRequest:
       type: object
@@ -1466,7 +1470,13 @@ components:
               token: {$ref: "#/components/schemas/Token"}
         released_count: {$ref: "#/components/schemas/ReleasedCount"}
 
-    HoldersCount: {type: integer, minimum: 0, description: How many there are. The first 100 at most are listed.}
+    HoldersCount: {type: integer, minimum: 0, description: How many there are. One response lists 100 at most.}
+    HoldersNext:
+      type: integer
+      minimum: 1
+      description: |
+        The token of the last listed holder, if more follow. Read the lock, or verify, with it as `holders_after`. A page
+        with much metadata has fewer than 100 holders.
     ReleasedCount: {type: integer, minimum: 10001, description: "How many were released, if `released` lists only the first 10,000. Absent otherwise."}
     Holder:
       type: object
@@ -1505,6 +1515,7 @@ components:
         limit: {type: integer, minimum: 0, description: "Of mode `permit`, else 0."}
         holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}}
         holders_count: {$ref: "#/components/schemas/HoldersCount"}
+        holders_next: {$ref: "#/components/schemas/HoldersNext"}
         queue: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Waiter"}, description: The first 100.}
         queue_length: {type: integer, minimum: 0}
         closed_for_ms: {type: integer, minimum: 0, description: While a lock-delay runs.}
@@ -1582,7 +1593,7 @@ components:
       required: [type]
       properties:
         index: {$ref: "#/components/schemas/Index"}
-        type: {type: string, enum: [acquired, released, expired, queued, cancelled, forced, lost]}
+        type: {type: string, enum: [acquired, released, expired, queued, cancelled, forced, updated, lost]}
         namespace: {$ref: "#/components/schemas/NamespaceName"}
         lock: {$ref: "#/components/schemas/LockName"}
         lease_id: {$ref: "#/components/schemas/LeaseID"}
@@ -2143,6 +2154,7 @@ components:
         reserved: {$ref: "#/components/schemas/Reserved"}
         holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}, description: "Of `lock_held`."}
         holders_count: {$ref: "#/components/schemas/HoldersCount"}
+        holders_next: {$ref: "#/components/schemas/HoldersNext"}
         queue_length: {type: integer, minimum: 0}
         closed_for_ms: {type: integer, minimum: 0}
         blocked_by:
@@ -2157,6 +2169,7 @@ components:
               reserved: {$ref: "#/components/schemas/Reserved"}
               holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}}
               holders_count: {$ref: "#/components/schemas/HoldersCount"}
+              holders_next: {$ref: "#/components/schemas/HoldersNext"}
               queue_length: {type: integer, minimum: 0}
               closed_for_ms: {type: integer, minimum: 0}
         groups:

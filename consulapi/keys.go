@@ -58,7 +58,7 @@ func (s *Server) putKey(w http.ResponseWriter, r *http.Request, key string) erro
 }
 
 // acquireKey replies with true if the session holds the key, also if it held it before, and
-// with false if the key cannot be had now.
+// with false if the key cannot be had now. A holder's value and flags are replaced.
 func (s *Server) acquireKey(w http.ResponseWriter, r *http.Request, key string, q url.Values) error {
 	if err := s.countRequest(r); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *Server) acquireKey(w http.ResponseWriter, r *http.Request, key string, 
 		// Some programs recognise these words and create a new session.
 		return &requestError{http.StatusInternalServerError, "invalid session '" + m.session + "'"}
 	case errors.Is(err, lease.ErrModeConflict):
-		return refuseRequest("the session holds the key with another value or other flags; release the key first")
+		return refuseRequest("the session holds the key and cannot change it; release the key first: %v", err)
 	case err != nil:
 		return err
 	}

@@ -40,6 +40,9 @@ func (s *Server) getLock(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if view.HoldersAfter != read.HoldersAfter {
+		return errNoHolderPages
+	}
 	if read.Stale {
 		x.namespace = "" // no leader was asked
 		x.Header()["Lockd-Stale-Ms"] = []string{strconv.FormatInt(staleFor.Milliseconds(), 10)}
@@ -49,9 +52,17 @@ func (s *Server) getLock(x *requestContext, r *http.Request) error {
 	return x.replyDocument(http.StatusOK)
 }
 
+// errNoHolderPages is returned if the leader has ignored holders_after. Its first page would keep a
+// client reading for ever.
+var errNoHolderPages = &api.UnavailableError{
+	RetryAfter: time.Second,
+	Reason:     "the leader of the lock's group runs a version of lockd without holders_after; upgrade all nodes",
+}
+
 func parseLockRead(x *requestContext, r *http.Request) (api.LockRead, error) {
 	q := queryOf(r)
 	read := api.LockRead{Namespace: x.namespace, Lock: x.pathVars[1], Stale: q.Get("consistency") == "stale", AfterIndex: q.number("index", 0, maxSafeInteger, 0)}
+	read.HoldersAfter = q.number("holders_after", 0, maxSafeInteger, 0)
 	if q.Has("consistency") && !read.Stale && q.Get("consistency") != "linearizable" {
 		q.note(invalidField("consistency", `must be "linearizable" or "stale"`))
 	}
@@ -70,7 +81,8 @@ func parseLockRead(x *requestContext, r *http.Request) (api.LockRead, error) {
 }
 
 type verifyRequest struct {
-	Token number `json:"token"`
+	Token        number `json:"token"`
+	HoldersAfter number `json:"holders_after"`
 }
 
 // verifyToken reports whether a grant still exists. The token is in the body or in the query.
@@ -82,6 +94,7 @@ func (s *Server) verifyToken(x *requestContext, r *http.Request) error {
 	} else {
 		q := queryOf(r)
 		req.Token = number(q.number("token", 1, maxSafeInteger, 0))
+		req.HoldersAfter = number(q.number("holders_after", 0, maxSafeInteger, 0))
 		err = q.err
 	}
 	if err != nil {
@@ -90,18 +103,23 @@ func (s *Server) verifyToken(x *requestContext, r *http.Request) error {
 	if req.Token == 0 {
 		return invalidField("token", "is needed")
 	}
-	view, _, err := s.service.ReadLock(r.Context(), api.LockRead{Namespace: x.namespace, Lock: x.pathVars[1], Token: uint64(req.Token)})
+	read := api.LockRead{Namespace: x.namespace, Lock: x.pathVars[1], Token: uint64(req.Token), HoldersAfter: uint64(req.HoldersAfter)}
+	view, _, err := s.service.ReadLock(r.Context(), read)
 	if err != nil {
 		return err
+	}
+	if view.HoldersAfter != read.HoldersAfter {
+		return errNoHolderPages
 	}
 	holders := view.Holders
 	a := x.response.beginDocument()
 	a.writeBool("valid", view.Found || slices.ContainsFunc(holders, func(h *leasepb.Holder) bool { return h.Token == uint64(req.Token) }))
 	a.beginArray("current_tokens")
-	for _, h := range holders[:min(len(holders), lease.MaxListed)] {
+	for _, h := range listedHolders(view) {
 		a.writeUint64Element(h.Token)
 	}
 	a.endArray()
+	a.writeHoldersNext(view)
 	a.writeUint64("last_token", view.LastToken)
 	return x.replyDocument(http.StatusOK)
 }
@@ -201,7 +219,7 @@ func (x *requestContext) replyPage(next string) error {
 // writeLockView writes a lock as clients see it. The time is for running waits.
 func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 	a.writeLockName(v.Namespace, v.Lock)
-	a.writeBool("held", len(v.Holders) > 0)
+	a.writeBool("held", len(v.Holders) > 0 || v.HoldersCount > 0) // a later page can be empty
 	a.writeReserved(v)
 	a.writeString("mode", modeNames[v.Mode])
 	a.writeInt64("limit", v.Limit)
@@ -224,9 +242,23 @@ func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 	a.writeUint64("index", v.Index)
 }
 
-// writeHolders lists the first holders of a lock, and writes the number of all.
+func listedHolders(v *leasepb.LockView) []*leasepb.Holder {
+	return v.Holders[:min(len(v.Holders), lease.MaxListed)]
+}
+
+// writeHoldersNext writes the holders_after of the next page, if there is one.
+func (a *jsonWriter) writeHoldersNext(v *leasepb.LockView) {
+	listed := listedHolders(v)
+	// A leader of the previous release does not set MoreHolders.
+	hasMore := v.MoreHolders || v.HoldersAfter == 0 && v.HoldersCount > int64(len(listed))
+	if hasMore && len(listed) > 0 {
+		a.writeUint64("holders_next", listed[len(listed)-1].Token)
+	}
+}
+
+// writeHolders lists a page of the holders of a lock, and writes the number of all.
 func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
-	writeObjects(a, "holders", v.Holders[:min(len(v.Holders), lease.MaxListed)], func(h *leasepb.Holder) {
+	writeObjects(a, "holders", listedHolders(v), func(h *leasepb.Holder) {
 		a.writeLeaseID(h.Lease)
 		a.writeString("owner", h.Owner)
 		a.writeString("mode", modeNames[h.Mode])
@@ -238,6 +270,7 @@ func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
 		a.writeLastSign(h.HeardMs)
 	})
 	a.writeInt64("holders_count", v.HoldersCount)
+	a.writeHoldersNext(v)
 }
 
 func (a *jsonWriter) writeMetadata(pairs []*leasepb.MetadataPair) {

@@ -24,6 +24,7 @@ var eventNames = [...]string{
 	leasepb.EventType_EVENT_QUEUED:    "queued",
 	leasepb.EventType_EVENT_CANCELLED: "cancelled",
 	leasepb.EventType_EVENT_FORCED:    "forced",
+	leasepb.EventType_EVENT_UPDATED:   "updated",
 }
 
 // getEvents streams events until the client disconnects or the server stops, or up to an index. The

@@ -134,9 +134,13 @@ func (s *State) hasLockElsewhere(wants []requestedLock) bool {
 // repeatGrant answers an acquire for locks that the lease holds with the tokens of the existing
 // holders.
 func (s *State) repeatGrant(a *acquireContext) *leasepb.Result {
+	update := s.updateOfAcquire(a.cmd)
+	if full := s.refuseLargerHolders(a, update); full != nil {
+		return full
+	}
 	wasAnswered := false
 	for _, w := range s.scratch.requestedLocks {
-		p := s.mustLockEntry(a.id, w.lock)
+		p := s.updateHolder(s.mustLockEntry(a.id, w.lock), update)
 		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
 		wasAnswered = wasAnswered || p.recipients.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) < 0
 		s.noteRepeatedGrant(p, a)
@@ -177,7 +181,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		case p != nil && !p.matchesRequest(w):
 			return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
 				"the lease has %v in another mode, or with other permits or another limit; release it first", w.lock))
-		case p != nil && !p.isWaiting() && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
+		case p != nil && !p.isWaiting() && s.format < UpdateFormat && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
 			return refuseOwnerChange(w.lock)
 		case p != nil && p.isWaiting():
 			a.existingRequest = s.mustQueuedRequest(p.arrivalNumber)
@@ -310,7 +314,7 @@ func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 		if w.needsGrant {
 			p = s.grantLock(l, w, owner, metadata, to)
 		} else {
-			p = s.mustLockEntry(l.id, w.lock)
+			p = s.updateHolder(s.mustLockEntry(l.id, w.lock), s.updateOfAcquire(a.cmd))
 			s.clearRecipients(p)
 		}
 		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
@@ -365,7 +369,11 @@ func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
 	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, both.anchorLock(), true); refusal != nil {
 		return refusal
 	}
+	s.derived.recordBytes += both.sizeBytes() - a.existingRequest.sizeBytes()
 	s.queuedRequests.Set(&both)
+	if both.owner != a.existingRequest.owner || !slices.Equal(both.metadata, a.existingRequest.metadata) {
+		s.updateQueueEntries(&both)
+	}
 	return resultQueued(a.lease, a.cmd.Attempt)
 }
 
@@ -376,7 +384,7 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 	switch {
 	case w.waitMillis == 0 && mustWait:
 		return refuseHeld(s.missingLocks())
-	case s.changesOwnerOrMetadata(a, p.owner, p.metadata):
+	case s.format < UpdateFormat && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
 		return refuseOwnerChange(anchor)
 	case i >= 0 && w.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
 		return refuseHeld(s.missingLocks())
@@ -389,6 +397,11 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 	case s.isKeyPendingElsewhere(a, p.attempts):
 		return refuseMismatch()
 	}
+	update := s.updateOfJoiner(a, p)
+	if full := s.refuseIfFull(); full != nil && update.needsRoom(p.owner, p.metadata) {
+		return full
+	}
+	p.applyUpdate(update)
 	s.startTimer(p.waitTimerFor(anchor, &w))
 	if i < 0 {
 		p.attempts = slices.Concat(p.attempts, trackedAttempts{w})

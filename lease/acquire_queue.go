@@ -111,6 +111,8 @@ type pendingAcquire struct {
 	requestedLocks []requestedLock // in the order of the request
 	owner          string
 	metadata       []metadataPair
+	// namesOwner is set if a client has named the owner, which then replaces that of existing holders.
+	namesOwner bool
 }
 
 func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
@@ -120,6 +122,7 @@ func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
 		requestedLocks: slices.Clone(s.scratch.requestedLocks),
 		owner:          cmp.Or(a.cmd.Owner, l.owner),
 		metadata:       newMetadataPairs(a.cmd.Metadata),
+		namesOwner:     s.format >= UpdateFormat && namesOwner(a.cmd),
 	}
 }
 
@@ -141,8 +144,8 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, w *trackedAttempt) TimerC
 // deadlock.
 //
 // Attempts of a lease for the same locks share one request, each with its own wait. The
-// request stays until the last of them ends. Its other fields are those of the first
-// attempt.
+// request stays until the last of them ends. Its owner and metadata are those that an attempt
+// has named last, and its other fields are those of the first attempt.
 //
 // A queuedRequest is never changed in place.
 type queuedRequest struct {
@@ -359,13 +362,13 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 	for i, w := range r.requestedLocks {
 		switch {
 		case r.isPrepare():
-			x := s.createIntent(l, w, r.transactionID, r.owner, r.metadata)
+			x := s.createIntent(l, w, r.transactionID, &r.pendingAcquire)
 			x.wasQueued = w.needsGrant
 			granted[i] = s.promisedEntry(x)
 		case w.needsGrant:
 			granted[i] = s.grantLock(l, w, r.owner, r.metadata, to)
 		default:
-			granted[i] = s.mustLockEntry(l.id, w.lock)
+			granted[i] = s.updateHolder(s.mustLockEntry(l.id, w.lock), s.updateOfPending(&r.pendingAcquire))
 		}
 	}
 	first := !l.ttlStarted && !r.isPrepare()

@@ -109,6 +109,13 @@ func writeFormat(t *testing.T) {
 		"release-all jobs/p2,far/p2 p1 step=begin key=k40",
 		"release-all p1 step=part number=7 in=other,far key=k41",
 		"release jobs/p4 p1 withdrawn key=k42",
+		// New values for a holder and for a request, and an intent that will update a holder.
+		"create u1 owner=ann",
+		"acquire jobs/u1,jobs/u2 u1 meta=1",
+		"acquire jobs/u1 u1 owner=bob meta=2",
+		"acquire jobs/n u1 wait=9s attempt=1/40",
+		"acquire jobs/n u1 wait=9s attempt=1/41 owner=eve meta=3",
+		"acquire jobs/u2,far/u2 u1 wait=9s attempt=1/42 owner=ann meta=4",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.

@@ -81,10 +81,15 @@ func (s *State) acquireForRemoteLease(cmd *leasepb.Acquire) *leasepb.Result {
 		!slices.Contains(l.remoteNamespaces, remoteNamespace{namespace: cmd.Locks[0].Namespace, decisionNumber: cmd.LockGroupDecision}) {
 		return refuseWithoutTransaction()
 	}
+	update := s.updateOfAcquire(cmd)
 	for _, r := range cmd.Locks {
 		name := lockName{namespace: r.Namespace, lock: r.Lock}
 		p, k := s.lockEntry(id, name), s.lockRecord(name)
 		if r.Resize || p != nil && p.isWaiting() || k != nil && k.intent != nil {
+			return refuseWithoutTransaction()
+		}
+		// Only the home group can tell a late duplicate from a new update (R28).
+		if p != nil && update.changes(p.owner, p.metadata) {
 			return refuseWithoutTransaction()
 		}
 	}
@@ -111,6 +116,7 @@ func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 			return false
 		}
 	}
+	cmd.NamesOwner = namesOwner(cmd)
 	cmd.LockGroupDecision, cmd.Owner = l.remoteNamespaces[i].decisionNumber, cmp.Or(cmd.Owner, l.owner)
 	cmd.OwnerOfLease = cmd.Owner == l.owner
 	return true

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -117,6 +118,15 @@ func (r *entryList) allEntries(yield func(*lockEntry) bool) {
 		return
 	}
 	slices.Values(r.entrySlice)(yield)
+}
+
+// entriesFrom yields the entries with at least the given number, in order.
+func (r *entryList) entriesFrom(number uint64) iter.Seq[*lockEntry] {
+	if r.entryTree != nil {
+		return itemsFrom(r.entryTree, &lockEntry{arrivalNumber: number})
+	}
+	i, _ := r.searchSlice(number)
+	return slices.Values(r.entrySlice[i:])
 }
 
 // clone returns a list that can be changed while another goroutine reads this one.

@@ -25,6 +25,8 @@ type model struct {
 	next      int
 	cancelled bool               // by the last command, a Cancel
 	keyed     map[AttemptID]bool // the last send that waits has an idempotency key
+	// repeatsKey is set if the idempotency key of the next command is pending.
+	repeatsKey bool
 }
 
 // lockDelayPosition is a lock-delay by its position among those of its lock.
@@ -36,6 +38,18 @@ type lockDelayPosition struct {
 type modelLease struct {
 	oneShot, running bool
 	delay            bool
+	owner            string
+}
+
+// modelValues are an owner and metadata, as texts. In a request, "" is a value that was left out.
+type modelValues struct{ owner, metadata string }
+
+func valuesOfAcquire(cmd *leasepb.Acquire) modelValues {
+	return modelValues{owner: cmd.Owner, metadata: valuesText("", newMetadataPairs(cmd.Metadata))}
+}
+
+func (v modelValues) over(old modelValues) modelValues {
+	return modelValues{owner: cmp.Or(v.owner, old.owner), metadata: cmp.Or(v.metadata, old.metadata)}
 }
 
 // modelClaim is a holder or a queue entry. Claims with the same number belong to one
@@ -46,7 +60,8 @@ type modelClaim struct {
 	limit  int32 // of the lock; want has that of the request
 	number int
 	held   bool
-	counts []lockName // for a waiting claim: held locks on which the request depends
+	values modelValues // without an owner, the claim has that of its lease
+	counts []lockName  // for a waiting claim: held locks on which the request depends
 	// recipients are the attempts that were answered with this grant, each with its
 	// latest send, or none if another request relies on the lock.
 	recipients map[AttemptID]uint64
@@ -92,7 +107,7 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 	case *leasepb.Command_CreateLease:
 		id := IDFromBytes(op.CreateLease.Lease)
 		if m.leases[id] == nil {
-			m.leases[id] = &modelLease{running: true, delay: op.CreateLease.New.LockDelayMs > 0}
+			m.leases[id] = &modelLease{running: true, delay: op.CreateLease.New.LockDelayMs > 0, owner: op.CreateLease.New.Owner}
 		}
 	case *leasepb.Command_Acquire:
 		return m.acquire(op.Acquire, cmd.Key != nil)
@@ -259,6 +274,7 @@ func (m *model) acquire(cmd *leasepb.Acquire, isKeyed bool) leasepb.Code {
 		a := attemptIDOf(cmd.Attempt)
 		for _, name := range held {
 			c := m.claim(id, name)
+			c.values = valuesOfAcquire(cmd).over(c.values)
 			if try, told := c.recipients[a]; told && !isKeyed {
 				c.recipients[a] = max(try, cmd.Attempt.GetSendCount())
 			} else {
@@ -270,7 +286,9 @@ func (m *model) acquire(cmd *leasepb.Acquire, isKeyed bool) leasepb.Code {
 		return m.join(cmd, isKeyed, joined, missing, held)
 	}
 	for _, w := range missing {
-		m.claims = append(m.claims, &modelClaim{lease: id, want: w, limit: cmp.Or(m.limit(w.lock), w.permitLimit), number: m.next, counts: held})
+		m.claims = append(m.claims, &modelClaim{
+			lease: id, want: w, limit: cmp.Or(m.limit(w.lock), w.permitLimit), number: m.next, counts: held, values: valuesOfAcquire(cmd),
+		})
 	}
 	m.attempts[m.next] = map[AttemptID]uint64{attemptIDOf(cmd.Attempt): cmd.Attempt.GetSendCount()}
 	m.keyed[attemptIDOf(cmd.Attempt)] = isKeyed
@@ -285,7 +303,7 @@ func (m *model) acquire(cmd *leasepb.Acquire, isKeyed bool) leasepb.Code {
 		m.claim(id, name).recipients = nil
 	}
 	if m.leases[id] == nil {
-		m.leases[id] = &modelLease{oneShot: true, delay: cmd.OneShot.LockDelayMs > 0}
+		m.leases[id] = &modelLease{oneShot: true, delay: cmd.OneShot.LockDelayMs > 0, owner: cmd.OneShot.Owner}
 	}
 	if !granted {
 		return leasepb.Code_QUEUED
@@ -329,6 +347,13 @@ func (m *model) join(cmd *leasepb.Acquire, isKeyed bool, joined *modelClaim, mis
 	}
 	if !sameSet(waiting, missing) || !sameSet(joined.counts, held) {
 		return leasepb.Code_MODE_CONFLICT
+	}
+	if _, isDuplicate := attempts[a]; !isDuplicate && !m.repeatsKey {
+		for _, c := range m.claims {
+			if !c.held && c.number == joined.number {
+				c.values = valuesOfAcquire(cmd).over(c.values)
+			}
+		}
 	}
 	attempts[a], m.keyed[a] = cmd.Attempt.GetSendCount(), isKeyed
 	return leasepb.Code_QUEUED
@@ -396,6 +421,10 @@ func (m *model) grant() {
 					}
 				}
 			}
+			for _, name := range mine[0].counts {
+				c := m.claim(mine[0].lease, name)
+				c.values = mine[0].values.over(c.values)
+			}
 			m.leases[mine[0].lease].running = true
 			again = true
 		}
@@ -415,32 +444,36 @@ func (m *model) waiting() map[AttemptID]bool {
 
 // describe lists the holders by lease, and the queues in order.
 func (m *model) describe() string {
-	return describe(func(yield func(ID, lockName, bool, leasepb.Mode)) {
+	return describe(func(yield func(ID, lockName, bool, leasepb.Mode, string)) {
 		for _, c := range m.claims {
-			yield(c.lease, c.want.lock, c.held, c.want.mode)
+			yield(c.lease, c.want.lock, c.held, c.want.mode, cmp.Or(c.values.owner, m.leases[c.lease].owner)+c.values.metadata)
 		}
 	})
 }
 
 func (s *State) describe() string {
-	return describe(func(yield func(ID, lockName, bool, leasepb.Mode)) {
+	return describe(func(yield func(ID, lockName, bool, leasepb.Mode, string)) {
 		s.locks.Scan(func(l *lockRecord) bool {
 			for p := range l.allEntries {
-				yield(p.lease, p.lock, !p.isWaiting(), p.mode)
+				metadata := p.metadata
+				if p.isWaiting() {
+					metadata = s.mustQueuedRequest(p.arrivalNumber).metadata
+				}
+				yield(p.lease, p.lock, !p.isWaiting(), p.mode, valuesText(p.owner, metadata))
 			}
 			return true
 		})
 	})
 }
 
-func describe(all func(yield func(ID, lockName, bool, leasepb.Mode))) string {
+func describe(all func(yield func(ID, lockName, bool, leasepb.Mode, string))) string {
 	holders, queues := map[lockName][]string{}, map[lockName][]string{}
 	var names []lockName
-	all(func(id ID, name lockName, held bool, mode leasepb.Mode) {
+	all(func(id ID, name lockName, held bool, mode leasepb.Mode, values string) {
 		if holders[name] == nil && queues[name] == nil {
 			names = append(names, name)
 		}
-		text := fmt.Sprintf("%s %s", strings.TrimRight(string(id[8:]), "\x00"), mode)
+		text := fmt.Sprintf("%s %s %s", strings.TrimRight(string(id[8:]), "\x00"), mode, values)
 		if held {
 			holders[name] = append(holders[name], text)
 		} else {

@@ -226,7 +226,7 @@ func (h *history) apply(t *rapid.T, cmd *leasepb.Command) {
 	if a := applied.GetAcquire(); a != nil && result.Code == leasepb.Code_QUEUED {
 		a.Lease = result.Lease // a repeat with a key has the lease of the first request
 	}
-	h.model.ended = ended
+	h.model.ended, h.model.repeatsKey = ended, known
 	code := h.model.apply(applied)
 	if code != result.Code {
 		t.Fatalf("%v: %v, by the model %v, in\n%s", cmd, result.Code, code, before)
@@ -458,6 +458,12 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 			return len(forget.Keys) < 2
 		})
 		cmd.Op = &leasepb.Command_ForgetKeys{ForgetKeys: forget}
+	}
+	if a := cmd.GetAcquire(); a != nil {
+		a.Owner = rapid.SampledFrom([]string{"", "", "ann", "robert"}).Draw(t, "owner")
+		if value := rapid.SampledFrom([]string{"", "", "1", "longer"}).Draw(t, "metadata"); value != "" {
+			a.Metadata = []*leasepb.MetadataPair{{Key: "k", Value: value}}
+		}
 	}
 	if _, isKeyed := operationOf(cmd).(keyedOperation); isKeyed && rapid.IntRange(0, 3).Draw(t, "keyed") == 0 {
 		h.withKey(t, cmd)

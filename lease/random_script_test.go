@@ -64,6 +64,7 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 		} else {
 			wait = fmt.Sprintf(" attempt=1/%d", attempt)
 		}
+		wait += pick("", "", " owner=ann", " owner=robert") + pick("", "", " meta=1", " meta=longer")
 		resize := pick("", " resize")
 		delay := pick("", " delay=0s", " delay=1m")
 		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)), fmt.Sprintf(" numbered attempt=2/%d try=%d heard=%d", r.IntN(6), r.IntN(4), r.IntN(12)))

@@ -132,7 +132,7 @@ var (
 	ErrNotHolder = errors.New("not the holder")
 
 	// ErrModeConflict reports that the lease has the lock in another mode, or with other
-	// permits, owner or metadata, or that the lock has another permit limit.
+	// permits, or that the lock has another permit limit.
 	ErrModeConflict = errors.New("mode conflict")
 
 	// ErrQuotaExceeded reports that a limit of this package is reached. The request can

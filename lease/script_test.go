@@ -55,7 +55,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // command takes key=, body= and term=, the term of the command: the entry has term 1, and
 // so have the leader's commands by default. A lease gets its home (ns=) where a file
 // first names it. With the word numbered, the attempt of a command is its number in a session, and
-// heard=NUMBER reports an earlier one.
+// heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
+// owners and the metadata of a lock.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -187,6 +188,8 @@ func (s *script) command(line string) {
 		v := s.state.Lock(name.namespace, name.lock)
 		s.printf("lock %v: mode=%s limit=%d held=%d queue=%d last=%d index=%d closed=%v\n", name,
 			mode(v.Mode), v.Limit, len(v.Holders), v.QueueLength, v.LastToken, v.Index, v.InLockDelay)
+	case "values":
+		s.printValues(parseLock(s.t, c.arg(0)).lock)
 	case "lease":
 		v, ok := s.state.Lease(s.lease(c))
 		if !ok {
@@ -208,6 +211,32 @@ func (s *script) command(line string) {
 	if err := s.state.Check(); err != nil {
 		s.t.Errorf("after %q: %v", line, err)
 	}
+}
+
+func (s *script) printValues(name lockName) {
+	v := s.state.Lock(name.namespace, name.lock)
+	s.printf("values %v:", name)
+	for _, h := range v.Holders {
+		s.printf(" %s:%d=%s", s.names[IDFromBytes(h.Lease)], h.Token, valuesText(h.Owner, newMetadataPairs(h.Metadata)))
+	}
+	for _, w := range v.Queue {
+		s.printf(" %s:waits=%s", s.names[IDFromBytes(w.Lease)], valuesText(w.Owner, newMetadataPairs(w.Metadata)))
+	}
+	s.printf(" index=%d\n", v.Index)
+}
+
+func valuesText(owner string, metadata []metadataPair) string {
+	for _, pair := range metadata {
+		owner += "/" + pair.value
+	}
+	return owner
+}
+
+func (c call) metadata() []*leasepb.MetadataPair {
+	if text := c.option("meta", ""); text != "" {
+		return []*leasepb.MetadataPair{{Key: "k", Value: text}}
+	}
+	return nil
 }
 
 func (s *script) own(what string) {
@@ -629,7 +658,7 @@ func (s *script) build(c call) *leasepb.Command {
 		if c.has("oneshot") {
 			a.OneShot = c.newLease()
 		}
-		a.LockGroupDecision = c.number("direct", 0)
+		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
 		cmd.Op = &leasepb.Command_Acquire{Acquire: a}
 	case "release", "release-all":
 		id := s.lease(c)
@@ -759,6 +788,7 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 				Namespace: w.lock.namespace, Lock: w.lock.lock, Mode: w.mode, Permits: int64(w.permits), Limit: int64(w.permitLimit), Resize: c.has("resize"),
 			})
 		}
+		a.Metadata = c.metadata()
 		cmd.Op = &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{Transaction: transaction(0), Acquire: a, LeaseStays: c.has("stays")}}
 	case "decide":
 		cmd.Term = c.number("term", 1)

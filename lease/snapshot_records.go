@@ -275,7 +275,7 @@ func (t *TransactionID) code(c *snapshotCodec) {
 func (x *intent) code(c *snapshotCodec) {
 	x.lockEntry.codeFields(c)
 	x.transactionID.code(c)
-	c.codeFlags(&x.alreadyHeld, &x.wasQueued)
+	c.codeFlags(&x.alreadyHeld, &x.wasQueued, &x.updatesHolder)
 	c.endRecord()
 }
 
@@ -329,6 +329,9 @@ func (p *pendingAcquire) code(c *snapshotCodec) {
 	c.codeSharedText(&p.owner)
 	codeList(c, &p.metadata, (*metadataPair).code)
 	codeList(c, &p.requestedLocks, (*requestedLock).code)
+	if c.format >= UpdateFormat {
+		c.codeFlags(&p.namesOwner)
+	}
 }
 
 func (t *transaction) code(c *snapshotCodec) {

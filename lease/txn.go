@@ -166,7 +166,7 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	if !slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return s.isLocallyBlocked(w) }) {
 		for _, w := range t.requestedLocks {
 			if s.ownsNamespace(w.lock.namespace) {
-				s.createIntent(l, w, t.id(), t.owner, t.metadata)
+				s.createIntent(l, w, t.id(), &t.pendingAcquire)
 			}
 		}
 	}
@@ -218,9 +218,14 @@ func (s *State) joinTransaction(a *acquireContext, t *transaction) *leasepb.Resu
 	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, t.anchorLock(), t.mayWaitForLocks() && a.missingCount > 0 && isInTheWay); refusal != nil {
 		return refusal
 	}
+	s.derived.recordBytes += both.sizeBytes() - t.sizeBytes()
 	s.transactions.Set(&both)
 	result := resultQueued(a.lease, a.cmd.Attempt)
 	result.Transaction = t.id().Message()
+	if before, now := s.updateOfPending(&t.pendingAcquire), s.updateOfPending(&both.pendingAcquire); now.changes(before.owner, before.metadata) {
+		// The intents of this round have the old values (R28).
+		result.Transaction = s.restartTransaction(s.mutableLease(a.lease), &both, both.attempts).Transaction
+	}
 	return result
 }
 
@@ -233,6 +238,8 @@ type Transaction struct {
 	// OwnerOfLease reports that Owner is the owner of the lease, and OneShot that an acquire has
 	// made the lease.
 	OwnerOfLease, OneShot bool
+	// NamesOwner reports that a client has named Owner.
+	NamesOwner bool
 	// MayWaitForLocks reports whether the transaction may wait for locks that others
 	// hold.
 	MayWaitForLocks bool
@@ -266,7 +273,7 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 	}
 	if t.isPending() {
 		v.Tokens = make([]uint64, len(t.requestedLocks))
-		v.OneShot = s.leaseRecord(t.lease).isOneShot
+		v.OneShot, v.NamesOwner = s.leaseRecord(t.lease).isOneShot, t.namesOwner
 	}
 	for i, w := range t.requestedLocks {
 		v.Locks = append(v.Locks, &leasepb.LockRequest{

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 
@@ -20,6 +19,16 @@ type intent struct {
 	alreadyHeld bool
 	// wasQueued is set if the Prepare waited in the queue, which an event has reported.
 	wasQueued bool
+	// updatesHolder is set with alreadyHeld if owner and metadata are a holderUpdate, which the commit
+	// applies (R28).
+	updatesHolder bool
+}
+
+func (x *intent) update() holderUpdate {
+	if !x.updatesHolder {
+		return holderUpdate{}
+	}
+	return holderUpdate{owner: x.owner, metadata: x.metadata}
 }
 
 func lessIntent(a, b *intent) bool {
@@ -37,16 +46,19 @@ func (s *State) intentsOf(id ID, namespace string) iter.Seq[*intent] {
 }
 
 // createIntent reserves a lock. The caller has checked that the lock can be granted.
-func (s *State) createIntent(le *lease, w requestedLock, t TransactionID, owner string, metadata []metadataPair) *intent {
+func (s *State) createIntent(le *lease, w requestedLock, t TransactionID, of *pendingAcquire) *intent {
 	l := s.mutableLock(w.lock)
 	x := &intent{transactionID: t, lockEntry: lockEntry{
-		lease: le.id, lock: l.name, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit, owner: owner, metadata: metadata,
+		lease: le.id, lock: l.name, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit, owner: of.owner, metadata: of.metadata,
 	}}
 	if w.needsGrant {
 		x.token = s.nextNumber()
 		l.countPermitEntry(x.mode, x.permitLimit)
 	} else {
 		x.alreadyHeld, x.token = true, s.mustLockEntry(le.id, w.lock).token
+		if u := s.updateOfPending(of); !u.isEmpty() {
+			x.updatesHolder, x.owner = true, u.owner
+		}
 	}
 	l.intent = x
 	l.resetPassedArrival()
@@ -75,6 +87,7 @@ func (s *State) resolveIntent(le *lease, x *intent, granted bool, to trackedAtte
 	if x.alreadyHeld {
 		p := s.mustLockEntry(x.lease, x.lock)
 		if granted {
+			p = s.updateHolder(p, x.update())
 			s.clearRecipients(p) // the committed transaction relies on the lock
 		}
 		return p
@@ -171,6 +184,9 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 	if full := s.refuseIfFull(); full != nil && a.missingCount > 0 {
 		return full
 	}
+	if full := s.refuseLargerHolders(&a, s.updateOfAcquire(a.cmd)); full != nil {
+		return full
+	}
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)
 	switch l := a.lease; {
 	case l != nil && l.uses.total()+a.missingCount > maxLockEntriesPerLease:
@@ -186,18 +202,18 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 func (s *State) createIntents(a *acquireContext) []*lockEntry {
 	l := s.leaseForAcquire(a)
 	a.lease = l
-	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
+	request := s.newPendingAcquire(a, l)
 	for _, w := range s.scratch.requestedLocks {
-		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, w, a.transactionID, owner, metadata)))
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, s.promisedEntry(s.createIntent(l, w, a.transactionID, &request)))
 	}
 	return s.scratch.grantedEntries
 }
 
 // promisedEntry returns the grant with which a participant votes: the intent, or the
-// holder if the lease already holds the lock.
+// holder, as the commit will leave it, if the lease already holds the lock.
 func (s *State) promisedEntry(x *intent) *lockEntry {
 	if x.alreadyHeld && !s.followsOldRule(oldVotes) {
-		return s.lockEntry(x.lease, x.lock)
+		return s.mustLockEntry(x.lease, x.lock).withUpdate(x.update())
 	}
 	return &x.lockEntry
 }
@@ -313,13 +329,13 @@ func (s *State) ReservedNamespaces(t TransactionID, of ID) (namespaces []string)
 	return namespaces
 }
 
-// Reservation returns the intent that reserves a lock, or nothing.
+// Reservation returns the intent that reserves a lock or may update its holder, or nothing.
 func (s *State) Reservation(namespace, name string) []Intent {
 	return s.lockRecord(lockName{namespace: namespace, lock: name}).reservation()
 }
 
 func (l *lockRecord) reservation() []Intent {
-	if l == nil || l.intent == nil || l.intent.alreadyHeld {
+	if l == nil || l.intent == nil || l.intent.alreadyHeld && !l.intent.updatesHolder {
 		return nil
 	}
 	return []Intent{l.intent.publicView()}

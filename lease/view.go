@@ -29,12 +29,17 @@ const unknownMillis = -1
 // Lock returns a lock as clients see it. A lock without a record is free; its last token
 // is then its index, which is not below any granted token.
 func (s *State) Lock(namespace, name string) *leasepb.LockView {
+	return s.LockAfter(namespace, name, 0)
+}
+
+// LockAfter is Lock with a later page of the holders: those with a greater token than after.
+func (s *State) LockAfter(namespace, name string, after uint64) *leasepb.LockView {
 	n := lockName{namespace: namespace, lock: name}
 	l := s.lockRecord(n)
 	if l == nil {
 		l = &lockRecord{name: n, lastToken: s.indexOfRemovedLock(n)}
 	}
-	return s.buildLockView(l)
+	return s.buildLockView(l, after)
 }
 
 // buildLockHeader returns a view without the lists of holders and waiting requests.
@@ -64,11 +69,16 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 	return v
 }
 
-func (s *State) buildLockView(l *lockRecord) *leasepb.LockView {
+func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockView {
 	v := s.buildLockHeader(l)
+	v.HoldersAfter = holdersAfter
 	size := int64(0)
-	for p := range l.holders.allEntries {
+	for p := range l.holders.entriesFrom(holdersAfter) {
+		if p.token == holdersAfter {
+			continue
+		}
 		if size += p.sizeBytes(); len(v.Holders) > 0 && (len(v.Holders) == MaxListed || size > maxListedBytes) {
+			v.MoreHolders = true
 			break
 		}
 		h := p.holderMessage()
@@ -143,7 +153,7 @@ func (s *State) Locks(page LockListOptions) (locks []*leasepb.LockView, next str
 			next = locks[len(locks)-1].Lock
 			break
 		}
-		v := s.buildLockView(l)
+		v := s.buildLockView(l, 0)
 		size += proto.Size(v)
 		locks = append(locks, v)
 	}

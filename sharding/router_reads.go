@@ -53,7 +53,7 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 		view, _ = answer.(*leasepb.LockView)
 		answered <- err
 	}}
-	g.QueryStale(datagroup.StaleLockQuery{Namespace: read.Namespace, Lock: read.Lock}, c.Applied)
+	g.QueryStale(datagroup.StaleLockQuery{Namespace: read.Namespace, Lock: read.Lock, HoldersAfter: read.HoldersAfter}, c.Applied)
 	var err error
 	select {
 	case err = <-answered:

@@ -153,17 +153,26 @@ func (n *Node) endLeases(name string) int {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	view, _, err := n.service.ReadLock(ctx, api.LockRead{Namespace: lock.Namespace, Lock: lock.Lock})
-	if err != nil {
-		n.t.Fatalf("lockdtest: read %s: %v", name, err)
+	// All pages are read first, so that clients which get the lock meanwhile keep it.
+	var holders []*leasepb.Holder
+	for read := (api.LockRead{Namespace: lock.Namespace, Lock: lock.Lock}); ; {
+		view, _, err := n.service.ReadLock(ctx, read)
+		if err != nil {
+			n.t.Fatalf("lockdtest: read %s: %v", name, err)
+		}
+		holders = append(holders, view.Holders...)
+		if !view.MoreHolders {
+			break
+		}
+		read.HoldersAfter = holders[len(holders)-1].Token
 	}
-	for _, holder := range view.Holders {
+	for _, holder := range holders {
 		end := &leasepb.Command{AtUnixMs: time.Now().UnixMilli(), Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: holder.Lease}}}
 		if _, err := n.service.ExecuteCommand(ctx, end); err != nil && !errors.Is(err, lease.ErrLeaseNotFound) {
 			n.t.Fatalf("lockdtest: end the lease that holds %s: %v", name, err)
 		}
 	}
-	return len(view.Holders)
+	return len(holders)
 }
 
 // Hang stops the node from reading requests and sending answers, as if its process were

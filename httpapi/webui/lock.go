@@ -44,6 +44,7 @@ type event struct{ api.Event }
 var eventsInWords = map[string]string{
 	"acquired": "got the lock", "released": "released it", "expired": "lost it: its lease expired",
 	"queued": "began to wait", "cancelled": "waits no longer", "forced": "lost it by force",
+	"updated": "changed its owner or metadata",
 }
 
 // InWords returns the type of the event as a part of a sentence.
@@ -163,6 +164,12 @@ func (c restCaller) takeFrom(name api.LockName, token uint64, reason string, atO
 	var l api.LockState
 	if err := c.get(name.Path(), nil, &l); err != nil {
 		return 0, err
+	}
+	if l.HoldersNext != 0 && l.HoldersNext < token { // the holder is on a later page
+		l = api.LockState{}
+		if err := c.get(name.Path(), url.Values{"holders_after": {strconv.FormatUint(token-1, 10)}}, &l); err != nil {
+			return 0, err
+		}
 	}
 	i := slices.IndexFunc(l.Holders, func(h api.Holder) bool { return h.Token == token })
 	if i < 0 {

@@ -114,8 +114,8 @@ func (f *lockHistory) noteSighting(op Operation, h Holder) error {
 		return f.newViolation("S1", "one grant in two modes", append(g.sightings, op)...)
 	}
 	g.lease = cmp.Or(g.lease, h.Lease)
-	// The acquire may be a retry with another owner than the first attempt, and other
-	// clients see the owner of the first one.
+	// The acquire may be a repeat, which gives the holder another owner than that of the acquire
+	// that made the grant.
 	if op.Kind != KindAcquire {
 		g.owner = cmp.Or(h.Owner, g.owner)
 	}

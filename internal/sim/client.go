@@ -322,7 +322,7 @@ func (n *simulatedNode) readStaleLock(read api.LockRead, answer func(requestOutc
 	if g == nil {
 		return false
 	}
-	query := datagroup.StaleLockQuery{Namespace: read.Namespace, Lock: read.Lock}
+	query := datagroup.StaleLockQuery{Namespace: read.Namespace, Lock: read.Lock, HoldersAfter: read.HoldersAfter}
 	g.enqueueQuery(consensus.Query{MachineQuery: query, AllowStale: true, Done: func(v any, err error) {
 		view, ok := v.(*leasepb.LockView)
 		if !ok { // the replica was removed, or its namespace has moved

@@ -48,6 +48,8 @@ type lockHistory struct {
 type lockHolder struct {
 	mode    leasepb.Mode
 	permits int64
+	owner   string          // the current one
+	acquire *trackedAcquire // that made the grant
 }
 
 // lockDelay keeps the part of a former holder taken.
@@ -61,6 +63,7 @@ type queueEntry struct {
 	lease      lease.ID
 	mode       leasepb.Mode
 	eventIndex uint64
+	acquire    *trackedAcquire // whose owner the entry has
 }
 
 // holdsAnyOf tells whether a lease already holds a lock of an acquire.
@@ -91,7 +94,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 	case leasepb.EventType_EVENT_QUEUED:
 		w.sim.eventCounts["queued"]++
 		a.queueEntryCount++
-		l.queue = append(l.queue, queueEntry{e.Lease, e.Mode, e.Index})
+		l.queue = append(l.queue, queueEntry{e.Lease, e.Mode, e.Index, a})
 	case leasepb.EventType_EVENT_CANCELLED:
 		w.sim.eventCounts["cancelled"]++
 		if a.mustStayQueued && e.Reason != "wait_over" {
@@ -109,7 +112,17 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			w.sim.eventCounts["grants to waiters"]++
 			a.queueEntryCount--
 		}
+	case leasepb.EventType_EVENT_UPDATED:
+		w.checkUpdate(name, l, a, e)
+		return // the history has no owners that change
 	default: // released, expired, forced
+		if h, ok := l.holders[e.Lease]; ok {
+			if h.owner != e.Owner {
+				w.sim.reportViolation("R28: %v ends with the owner %s, and had %s", name, e.Owner, h.owner)
+			}
+			a.lostLockByForce = a.lostLockByForce || e.Type == leasepb.EventType_EVENT_FORCED
+			a = h.acquire
+		}
 		a.heldLocks[e.Lease]--
 		a.lostLockByForce = a.lostLockByForce || e.Type == leasepb.EventType_EVENT_FORCED
 		if e.Type == leasepb.EventType_EVENT_RELEASED && e.Reason == "" {
@@ -129,6 +142,30 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		}
 	}
 	w.sim.checkAndRecordEvent(a, e)
+}
+
+// checkUpdate follows the new owner that the acquire a gives to a holder or to a queue entry (R28).
+func (w *referenceModel) checkUpdate(name lockName, l *lockHistory, a *trackedAcquire, e *lease.Event) {
+	w.leaseLifetime(e.Lease).lastJoinedAt = w.sim.now
+	if e.Token == 0 {
+		w.sim.eventCounts["updates of queue entries"]++
+		i := slices.IndexFunc(l.queue, func(q queueEntry) bool { return q.lease == e.Lease })
+		if i < 0 {
+			w.sim.reportViolation("R28: %s does not wait for %v, and its queue entry is updated", e.Lease, name)
+			return
+		}
+		l.queue[i].acquire.queueEntryCount--
+		l.queue[i].acquire = a
+		a.queueEntryCount++
+		return
+	}
+	w.sim.eventCounts["updates of holders"]++
+	h, known := l.holders[e.Lease], w.grantRecord(grantKey{name, e.Lease, e.Token})
+	if h == nil || !known.wasGranted || h.mode != e.Mode {
+		w.sim.reportViolation("R28: %s does not hold %v with token %d, and is updated", e.Lease, name, e.Token)
+		return
+	}
+	h.owner = e.Owner
 }
 
 // lockDelayAfter returns for how long the part of a former holder stays taken.
@@ -230,7 +267,7 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 			s.reportViolation("S1: %v is granted to %s (%s) while %s holds it (%s)", name, e.Lease, e.Mode, id, h.mode)
 		}
 	}
-	l.holders[e.Lease] = &lockHolder{mode: e.Mode}
+	l.holders[e.Lease] = &lockHolder{mode: e.Mode, owner: e.Owner, acquire: s.trackedAcquire(e.Owner)}
 	if e.Mode == leasepb.Mode_MODE_PERMIT {
 		v := w.stateOwningHash(lease.HashNamespace(name.namespace)).Lock(name.namespace, name.lock)
 		permits := delayedPermits

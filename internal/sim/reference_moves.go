@@ -331,7 +331,8 @@ func (w *referenceModel) checkMovedLocks(cmd *leasepb.Command) {
 		}
 		v := state.Lock(name.namespace, name.lock)
 		for _, h := range v.Holders {
-			if known, ok := l.holders[lease.IDFromBytes(h.Lease)]; !ok || known.mode != h.Mode || !w.grantRecord(grantKey{name, lease.IDFromBytes(h.Lease), h.Token}).wasGranted {
+			if known, ok := l.holders[lease.IDFromBytes(h.Lease)]; !ok || known.mode != h.Mode || known.owner != h.Owner ||
+				!w.grantRecord(grantKey{name, lease.IDFromBytes(h.Lease), h.Token}).wasGranted {
 				s.reportViolation("a move makes %s a holder of %v with token %d", lease.IDFromBytes(h.Lease), name, h.Token)
 			}
 		}

@@ -333,6 +333,7 @@ const (
 	EventType_EVENT_QUEUED    EventType = 3
 	EventType_EVENT_CANCELLED EventType = 4
 	EventType_EVENT_FORCED    EventType = 5
+	EventType_EVENT_UPDATED   EventType = 6 // a holder or a queue entry has another owner or other metadata; since format 6
 )
 
 // Enum value maps for EventType.
@@ -344,6 +345,7 @@ var (
 		3: "EVENT_QUEUED",
 		4: "EVENT_CANCELLED",
 		5: "EVENT_FORCED",
+		6: "EVENT_UPDATED",
 	}
 	EventType_value = map[string]int32{
 		"EVENT_ACQUIRED":  0,
@@ -352,6 +354,7 @@ var (
 		"EVENT_QUEUED":    3,
 		"EVENT_CANCELLED": 4,
 		"EVENT_FORCED":    5,
+		"EVENT_UPDATED":   6,
 	}
 )
 
@@ -1675,8 +1678,11 @@ type Acquire struct {
 	// last commit that granted the lease a lock in the namespace. The group grants the locks only if its
 	// remote lease stays, and no transaction of the lease has come since that commit; since format 4.
 	LockGroupDecision uint64 `protobuf:"varint,9,opt,name=lock_group_decision,json=lockGroupDecision,proto3" json:"lock_group_decision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// With owner_of_lease: the client has named this owner, so it replaces that of an existing holder;
+	// since format 6.
+	NamesOwner    bool `protobuf:"varint,10,opt,name=names_owner,json=namesOwner,proto3" json:"names_owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Acquire) Reset() {
@@ -1770,6 +1776,13 @@ func (x *Acquire) GetLockGroupDecision() uint64 {
 		return x.LockGroupDecision
 	}
 	return 0
+}
+
+func (x *Acquire) GetNamesOwner() bool {
+	if x != nil {
+		return x.NamesOwner
+	}
+	return false
 }
 
 type ReleaseRef struct {
@@ -4760,7 +4773,7 @@ type LockView struct {
 	Lock            string                 `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
 	Mode            Mode                   `protobuf:"varint,3,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
 	Limit           int64                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	Holders         []*Holder              `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"` // the first ones, in order of token
+	Holders         []*Holder              `protobuf:"bytes,5,rep,name=holders,proto3" json:"holders,omitempty"` // the first ones after holders_after, in order of token
 	Queue           []*Waiter              `protobuf:"bytes,6,rep,name=queue,proto3" json:"queue,omitempty"`     // the first ones
 	QueueLength     int64                  `protobuf:"varint,7,opt,name=queue_length,json=queueLength,proto3" json:"queue_length,omitempty"`
 	LastToken       uint64                 `protobuf:"varint,8,opt,name=last_token,json=lastToken,proto3" json:"last_token,omitempty"`
@@ -4770,9 +4783,11 @@ type LockView struct {
 	LockDelayLeftMs int64                  `protobuf:"varint,11,opt,name=lock_delay_left_ms,json=lockDelayLeftMs,proto3" json:"lock_delay_left_ms,omitempty"` // -1 if unknown; that of the first one that runs
 	LockDelayIndex  uint64                 `protobuf:"varint,16,opt,name=lock_delay_index,json=lockDelayIndex,proto3" json:"lock_delay_index,omitempty"`      // identifies that lock-delay
 	HoldersCount    int64                  `protobuf:"varint,13,opt,name=holders_count,json=holdersCount,proto3" json:"holders_count,omitempty"`
-	Permits         int64                  `protobuf:"varint,14,opt,name=permits,proto3" json:"permits,omitempty"`                            // of all holders
-	Found           bool                   `protobuf:"varint,15,opt,name=found,proto3" json:"found,omitempty"`                                // the holder that the reader asked about exists
-	NextPermits     int64                  `protobuf:"varint,17,opt,name=next_permits,json=nextPermits,proto3" json:"next_permits,omitempty"` // that the first request of the queue wants; only in lists of waits
+	Permits         int64                  `protobuf:"varint,14,opt,name=permits,proto3" json:"permits,omitempty"`                               // of all holders
+	Found           bool                   `protobuf:"varint,15,opt,name=found,proto3" json:"found,omitempty"`                                   // the holder that the reader asked about exists
+	NextPermits     int64                  `protobuf:"varint,17,opt,name=next_permits,json=nextPermits,proto3" json:"next_permits,omitempty"`    // that the first request of the queue wants; only in lists of waits
+	HoldersAfter    uint64                 `protobuf:"varint,18,opt,name=holders_after,json=holdersAfter,proto3" json:"holders_after,omitempty"` // holders up to this token are left out
+	MoreHolders     bool                   `protobuf:"varint,19,opt,name=more_holders,json=moreHolders,proto3" json:"more_holders,omitempty"`    // others follow the last of holders; not in lists of waits
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4924,6 +4939,20 @@ func (x *LockView) GetNextPermits() int64 {
 		return x.NextPermits
 	}
 	return 0
+}
+
+func (x *LockView) GetHoldersAfter() uint64 {
+	if x != nil {
+		return x.HoldersAfter
+	}
+	return 0
+}
+
+func (x *LockView) GetMoreHolders() bool {
+	if x != nil {
+		return x.MoreHolders
+	}
+	return false
 }
 
 type LeaseView struct {
@@ -5284,7 +5313,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xf9\x02\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x9a\x03\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -5294,7 +5323,10 @@ const file_lease_proto_rawDesc = "" +
 	"\x05owner\x18\x06 \x01(\tR\x05owner\x128\n" +
 	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12$\n" +
 	"\x0eowner_of_lease\x18\b \x01(\bR\fownerOfLease\x12.\n" +
-	"\x13lock_group_decision\x18\t \x01(\x04R\x11lockGroupDecision\"T\n" +
+	"\x13lock_group_decision\x18\t \x01(\x04R\x11lockGroupDecision\x12\x1f\n" +
+	"\vnames_owner\x18\n" +
+	" \x01(\bR\n" +
+	"namesOwner\"T\n" +
 	"\n" +
 	"ReleaseRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -5543,7 +5575,7 @@ const file_lease_proto_rawDesc = "" +
 	"\bposition\x18\x05 \x01(\x03R\bposition\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x128\n" +
-	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\"\xc3\x04\n" +
+	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\"\x8b\x05\n" +
 	"\bLockView\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -5563,7 +5595,9 @@ const file_lease_proto_rawDesc = "" +
 	"\rholders_count\x18\r \x01(\x03R\fholdersCount\x12\x18\n" +
 	"\apermits\x18\x0e \x01(\x03R\apermits\x12\x14\n" +
 	"\x05found\x18\x0f \x01(\bR\x05found\x12!\n" +
-	"\fnext_permits\x18\x11 \x01(\x03R\vnextPermits\"\xfb\x03\n" +
+	"\fnext_permits\x18\x11 \x01(\x03R\vnextPermits\x12#\n" +
+	"\rholders_after\x18\x12 \x01(\x04R\fholdersAfter\x12!\n" +
+	"\fmore_holders\x18\x13 \x01(\bR\vmoreHolders\"\xfb\x03\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -5636,14 +5670,15 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"GROUP_FULL\x10\x11\x12\x13\n" +
 	"\x0fTOO_MANY_LEASES\x10\x12\x12\x15\n" +
-	"\x11NEEDS_TRANSACTION\x10\x13*\x7f\n" +
+	"\x11NEEDS_TRANSACTION\x10\x13*\x92\x01\n" +
 	"\tEventType\x12\x12\n" +
 	"\x0eEVENT_ACQUIRED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_RELEASED\x10\x01\x12\x11\n" +
 	"\rEVENT_EXPIRED\x10\x02\x12\x10\n" +
 	"\fEVENT_QUEUED\x10\x03\x12\x13\n" +
 	"\x0fEVENT_CANCELLED\x10\x04\x12\x10\n" +
-	"\fEVENT_FORCED\x10\x05B\x15Z\x13lockd/lease/leasepbb\x06proto3"
+	"\fEVENT_FORCED\x10\x05\x12\x11\n" +
+	"\rEVENT_UPDATED\x10\x06B\x15Z\x13lockd/lease/leasepbb\x06proto3"
 
 var (
 	file_lease_proto_rawDescOnce sync.Once

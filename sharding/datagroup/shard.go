@@ -206,7 +206,7 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		if !s.ownsNamespace(q.Namespace) {
 			return queryReply{err: lease.ErrWrongGroup}
 		}
-		return queryReply{message: s.State.Lock(q.Namespace, q.Lock)}
+		return queryReply{message: s.State.LockAfter(q.Namespace, q.Lock, q.HoldersAfter)}
 	case *shardpb.LeaseQuery:
 		return s.readLease(now, q.Lease)
 	case routing.CheckpointQuery:

@@ -11,7 +11,10 @@ import (
 )
 
 // StaleLockQuery reads a lock from this replica's state, without the times that only a leader knows.
-type StaleLockQuery struct{ Namespace, Lock string }
+type StaleLockQuery struct {
+	Namespace, Lock string
+	HoldersAfter    uint64 // list only holders with greater tokens
+}
 
 func (s *Shard) ownsNamespace(namespace string) bool {
 	return s.State.OwnsHash(lease.HashNamespace(namespace))
@@ -22,7 +25,7 @@ func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 		if !s.ownsNamespace(q.Namespace) {
 			return queryReply{err: lease.ErrWrongGroup}, nil // the namespace may have moved while the read was blocked
 		}
-		v := s.State.Lock(q.Namespace, q.Lock)
+		v := s.State.LockAfter(q.Namespace, q.Lock, q.HoldersAfter)
 		v.Found = q.Token != 0 && s.State.IsHeldUnderToken(q.Namespace, q.Lock, q.Token) ||
 			len(q.Lease) > 0 && s.State.HoldsLock(lease.IDFromBytes(q.Lease), q.Namespace, q.Lock)
 		s.leader.fillLockTimes(now, v)

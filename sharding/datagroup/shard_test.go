@@ -864,7 +864,7 @@ func TestRestoreTakesTheSnapshotsState(t *testing.T) {
 	}
 	to.s.StopLeading()
 	holders := func() int {
-		v := to.s.Query(to.now, to.now, StaleLockQuery{"jobs", "l"}).(*leasepb.LockView)
+		v := to.s.Query(to.now, to.now, StaleLockQuery{Namespace: "jobs", Lock: "l"}).(*leasepb.LockView)
 		return len(v.Holders)
 	}
 	install, err := to.s.Restore(&b)

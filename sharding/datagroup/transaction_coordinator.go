@@ -241,8 +241,12 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 		Acquire: &leasepb.Acquire{
 			Lease: d.transaction.Lease[:], Locks: p.locks, WaitMs: queueWait.Milliseconds(), Attempt: l.shard.requests.NewAttempt(),
 			Owner: d.transaction.Owner, OwnerOfLease: d.transaction.OwnerOfLease, Metadata: d.transaction.Metadata,
+			NamesOwner: d.transaction.NamesOwner,
 		},
 	}}}
+	if l.shard.State.Format() >= lease.UpdateFormat {
+		cmd.Format = lease.UpdateFormat // the participant may not have applied an entry of this format yet
+	}
 	l.shard.requests.AddQuotas(cmd)
 	began := l.now
 	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, queueWait+participantTimeout, func(now time.Duration, answer *leasepb.Result, _ error) {

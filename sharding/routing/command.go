@@ -68,6 +68,9 @@ func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command
 	if j.acquire != nil {
 		j.waitEnd += time.Duration(j.acquire.WaitMs) * time.Millisecond
 		j.acquire.Attempt = j.attempt
+		if c.Topology().ClusterFormat >= lease.UpdateFormat {
+			cmd.Format = max(cmd.Format, lease.UpdateFormat)
+		}
 	}
 	return j
 }

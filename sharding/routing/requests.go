@@ -173,12 +173,14 @@ func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func
 	if t == nil {
 		return nil, nil, ErrNoCluster
 	}
-	q := &shardpb.LockQuery{Namespace: read.Namespace, Lock: read.Lock, Token: read.Token}
+	q := &shardpb.LockQuery{Namespace: read.Namespace, Lock: read.Lock, Token: read.Token, HoldersAfter: read.HoldersAfter}
 	j := &BlockingQuery{QueryRequest: QueryRequest{Query: q}, ImmediateQuery: q, WaitUntil: c.Now() + read.Wait}
 	if hash := lease.HashNamespace(read.Namespace); read.Wait == 0 {
 		e = c.NewRequestByHash(hash, &j.QueryRequest)
 	} else {
-		j.Query = &shardpb.LockQuery{Namespace: q.Namespace, Lock: q.Lock, Token: q.Token, Wait: true, After: read.AfterIndex}
+		j.Query = &shardpb.LockQuery{
+			Namespace: q.Namespace, Lock: q.Lock, Token: q.Token, HoldersAfter: q.HoldersAfter, Wait: true, After: read.AfterIndex,
+		}
 		e = c.NewBlockingRequest(hash, j)
 	}
 	return e, func() (*leasepb.LockView, error) { return TypedAnswer[*leasepb.LockView](e.Group(), &j.QueryRequest) }, nil

@@ -44,6 +44,11 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 		if *onlyWaiting {
 			locks = slices.DeleteFunc(locks, func(l api.LockState) bool { return l.QueueLength == 0 })
 		}
+		for i := range locks {
+			if _, err := c.readRemainingHolders(ctx, &locks[i]); err != nil {
+				return err
+			}
+		}
 		return c.print(locks, func(out io.Writer) { writeLocks(out, locks) })
 	})
 }
@@ -62,6 +67,22 @@ func (c *call) readPages(ctx context.Context, path string, query url.Values) (al
 		}
 		query.Set("after", page.Next)
 	}
+}
+
+// readRemainingHolders adds the later pages of a lock's holders to the first one, and returns the JSON of
+// these pages.
+func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (pages []json.RawMessage, err error) {
+	for l.HoldersNext != 0 {
+		var page api.LockState
+		text, err := c.ask(ctx, client.Request{Path: l.Path() + "?holders_after=" + strconv.FormatUint(l.HoldersNext, 10)}, &page)
+		if err != nil {
+			return nil, err
+		}
+		pages = append(pages, text)
+		l.Holders, l.HoldersNext = append(l.Holders, page.Holders...), page.HoldersNext
+		l.HoldersCount = len(l.Holders) // holders can come and go between two pages
+	}
+	return pages, nil
 }
 
 func writeLocks(out io.Writer, locks []api.LockState) {
@@ -154,8 +175,53 @@ func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err != nil {
 			return cli.UsageError{Err: err}
 		}
-		return show(ctx, c, client.Request{Path: name.Path()}, writeLock)
+		return c.showLock(ctx, name)
 	})
+}
+
+// showLock prints a lock with all its holders. The JSON also has the fields that api.LockState lacks.
+func (c *call) showLock(ctx context.Context, name api.LockName) error {
+	var l api.LockState
+	text, err := c.ask(ctx, client.Request{Path: name.Path()}, &l)
+	if err != nil {
+		return err
+	}
+	table := func(out io.Writer) { writeLock(out, &l) }
+	if l.HoldersNext == 0 {
+		return c.print(text, table)
+	}
+	later, err := c.readRemainingHolders(ctx, &l)
+	if err != nil {
+		return err
+	}
+	whole, err := joinHolderPages(append([]json.RawMessage{text}, later...))
+	if err != nil {
+		return err
+	}
+	return c.print(whole, table)
+}
+
+// joinHolderPages returns the fields of the first page of a lock, with the holders of all pages.
+func joinHolderPages(pages []json.RawMessage) (map[string]any, error) {
+	var first map[string]json.RawMessage
+	if err := json.Unmarshal(pages[0], &first); err != nil {
+		return nil, err
+	}
+	var holders []json.RawMessage
+	for _, text := range pages {
+		var page struct{ Holders []json.RawMessage }
+		if err := json.Unmarshal(text, &page); err != nil {
+			return nil, err
+		}
+		holders = append(holders, page.Holders...)
+	}
+	whole := map[string]any{}
+	for name, value := range first {
+		whole[name] = value
+	}
+	whole["holders"], whole["holders_count"] = holders, len(holders)
+	delete(whole, "holders_next")
+	return whole, nil
 }
 
 func writeWaits(out io.Writer, v *api.Waits) {

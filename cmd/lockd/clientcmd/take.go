@@ -50,6 +50,9 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if err := c.read(ctx, c.path, &l); err != nil {
 		return err
 	}
+	if _, err := c.readRemainingHolders(ctx, &l); err != nil {
+		return err
+	}
 	taken := 0
 	for _, h := range l.Holders {
 		if c.token != 0 && h.Token != c.token {
