@@ -61,6 +61,9 @@ type Config struct {
 	// LogFormat is "json", "console" or "auto", which means console on a terminal and
 	// json otherwise.
 	LogFormat string
+
+	// ignoredVariables are the names of the LOCKD_ variables that are not settings.
+	ignoredVariables []string
 }
 
 // AddrConfig has the addresses and names under which a node is reached.

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/cmd/lockd/clientcmd"
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -22,10 +20,14 @@ const configFlag = "config"
 
 // load completes and validates the configuration, of which flags has what the command line says. A
 // flag takes precedence over the environment, the environment over the file, and the file over the
-// default. An unknown name is an error in all three places, because a misspelled setting would
-// otherwise silently keep its default.
+// default. An unknown flag or key is an error, because a misspelled setting would otherwise silently
+// keep its default. The environment is shared with other programs: see readEnvironment.
 func (c *Config) load(flags *pflag.FlagSet, environ []string) error {
-	settings, err := readSettings(flags, environ)
+	settings, ignored, err := readEnvironment(flags, environ)
+	c.ignoredVariables = ignored
+	if err == nil {
+		settings, err = withFileSettings(flags, settings)
+	}
 	if err == nil {
 		err = settings.applyToFlags(flags)
 	}
@@ -58,42 +60,13 @@ func (s configSettings) applyToFlags(flags *pflag.FlagSet) error {
 	return errors.Join(problems...)
 }
 
-// orchestratorVariable matches variables, with their values, that Kubernetes and Docker links set for a
-// service with a name that begins with lockd. LOCKD_PORT=9000 is a mistake of the user.
-var orchestratorVariable = regexp.MustCompile(`^LOCKD_([A-Z0-9_]+_)?(SERVICE_HOST=|SERVICE_PORT(_[A-Z0-9_]+)?=|PORT=(tcp|udp)://|PORT_\d+_(TCP|UDP)(_[A-Z]+)?=)`)
-
-// readEnvironment returns the settings in environ. An empty variable counts as unset,
-// because compose files write unset variables so.
-func readEnvironment(flags *pflag.FlagSet, environ []string) (configSettings, error) {
-	byVariable := map[string]string{}
-	flags.VisitAll(func(f *pflag.Flag) { byVariable[cli.EnvVariable(f.Name)] = f.Name })
-	found := configSettings{}
-	var problems []error
-	for _, entry := range environ {
-		key, value, _ := strings.Cut(entry, "=")
-		if !strings.HasPrefix(key, cli.EnvPrefix) || orchestratorVariable.MatchString(entry) || clientcmd.IsVariable(key) {
-			continue
-		}
-		name, known := byVariable[key]
-		if !known {
-			problems = append(problems, fmt.Errorf("unknown environment variable %s%s", key, cli.DidYouMean(key, "", slices.Collect(maps.Keys(byVariable)))))
-			continue
-		}
-		if value != "" {
-			found[name] = configSetting{value, key}
-		}
-	}
-	return found, errors.Join(problems...)
-}
-
-// readSettings returns the settings in environ and, for other names, those in the file that --config
+// withFileSettings returns the settings in env and, for other names, those in the file that --config
 // or LOCKD_CONFIG names. LOCKD_CONFIG itself is not a setting of the node.
-func readSettings(flags *pflag.FlagSet, environ []string) (configSettings, error) {
-	env, err := readEnvironment(flags, environ)
+func withFileSettings(flags *pflag.FlagSet, env configSettings) (configSettings, error) {
 	path := cmp.Or(flags.Lookup(configFlag).Value.String(), env[configFlag].value)
 	delete(env, configFlag)
-	if err != nil || path == "" {
-		return env, err
+	if path == "" {
+		return env, nil
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {

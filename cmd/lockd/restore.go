@@ -78,6 +78,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	logger, logs := newLogger(r.config, stderr, func() {})
 	defer logs.Close()
 	logger = logger.Level(max(logger.GetLevel(), zerolog.WarnLevel))
+	r.config.logIgnoredVariables(logger)
 	restore := r.restoreBackup
 	if len(r.dataDirs) > 0 {
 		restore = r.restoreDataDirs

@@ -61,6 +61,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	m := metrics.New(registry, c.MetricsNamespaces...)
 	logger, logs := newLogger(c, stderr, m.CountDroppedLine)
 	defer logs.Close()
+	c.logIgnoredVariables(logger)
 
 	auditLog, closeAuditLog, err := openAuditLog(c, logger)
 	if err != nil {
