@@ -16,6 +16,10 @@ const (
 	needsName access.Verb = "name"
 )
 
+// unprivilegedNeeds are the needs of the routes that a restricted listener serves beyond loopback. Every route must
+// declare its need, and one that is not listed here is privileged, so a new route or verb cannot be left open by mistake.
+var unprivilegedNeeds = []access.Verb{needsNothing, needsName, access.Lock, access.Read, access.Force, access.Metrics}
+
 // tokenExpiryNotice is the time before a token's end from which on answers say so.
 const tokenExpiryNotice = 14 * 24 * time.Hour
 
@@ -26,9 +30,21 @@ func (rt *route) checkCaller(x *requestContext, r *http.Request) error {
 	if rt.needs == needsNothing {
 		return nil
 	}
+	if !slices.Contains(unprivilegedNeeds, rt.needs) {
+		if err := x.server.guard.AdmitPrivileged(r); err != nil {
+			return err
+		}
+	}
 	c := &x.caller
 	if err := x.server.guard.Identify(r, c); err != nil {
 		return err
+	}
+	// A backup has the key of all leases, and one GET reads it. In an open cluster, no token protects it from a browser
+	// that the guard does not recognize.
+	if rt.needs == access.Backup && c.InOpenCluster {
+		if err := x.server.guard.CheckHost(r); err != nil {
+			return err
+		}
 	}
 	if !c.ExpiresAt.IsZero() && time.Until(c.ExpiresAt) < tokenExpiryNotice {
 		x.Header()["Lockd-Token-Expires"] = []string{c.ExpiresAt.UTC().Format(time.RFC3339)}

@@ -62,6 +62,7 @@ func TestHostNamesThisNode(t *testing.T) {
 		for listener, allowed := range map[net.Addr]bool{n.http.Listener.Addr(): allowed.loopback, everywhere: allowed.elsewhere} {
 			r := localRequest("POST", acquirePath, "")
 			r.Host = host
+			r.Header.Set("User-Agent", "Mozilla/5.0")
 			w := httptest.NewRecorder()
 			n.server.Handler().ServeHTTP(w, r.WithContext(n.http.Config.BaseContext(listenerAt{listener})))
 			if want := map[bool]int{true: http.StatusOK, false: http.StatusForbidden}[allowed]; w.Code != want {

@@ -11,6 +11,7 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/internal/source"
 	"lockd/lease"
 )
 
@@ -51,6 +52,7 @@ var problemMappings = []problemMapping{
 	{matchesTarget(errOperatorOnly), http.StatusForbidden, "forbidden", "Forbidden"},
 	{matchesTarget(guard.ErrCrossOrigin), http.StatusForbidden, "forbidden", "Forbidden"},
 	{matchesType[*guard.UnknownHostError], http.StatusForbidden, "forbidden", "Forbidden"},
+	{matchesType[*source.RefusedError], http.StatusForbidden, "forbidden", "Forbidden"},
 	{matchesTarget(errNoRoute), http.StatusNotFound, "not_found", "No such route"},
 	{matchesType[*api.NotFoundError], http.StatusNotFound, "not_found", "Not found"},
 	{matchesType[*methodNotAllowedError], http.StatusMethodNotAllowed, "method_not_allowed", "No such method here"},

@@ -135,7 +135,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
 		x.endRequest()
 		s.contextPool.Put(x)
 	}()
-	err := s.guard.CheckHostAndOrigin(r)
+	err := s.guard.Admit(r)
 	if err == nil {
 		err = s.checkCluster(r)
 	}

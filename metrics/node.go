@@ -22,12 +22,19 @@ type ProcessInfo struct {
 // AddNodeMetrics adds the constant metrics of this process, and the epoch of the ring and the
 // number of groups, which are read at scrape time. Call it once.
 func (m *Metrics) AddNodeMetrics(n ProcessInfo, epoch func() uint64, groups func() int) {
+	m.AddNodeMetricsFunc(n, func() bool { return false }, epoch, groups)
+}
+
+// AddNodeMetricsFunc is AddNodeMetrics for a node whose protection can change while it runs. The node counts as
+// insecure if n or, at scrape time, isInsecure says so. Call only one of the two, once.
+func (m *Metrics) AddNodeMetricsFunc(n ProcessInfo, isInsecure func() bool, epoch func() uint64, groups func() int) {
 	one := func() float64 { return 1 }
 	m.addGauge("lockd_build_info", "Version, revision and Go version of the node's binary; always 1.", prometheus.Labels{
 		"version": n.Version, "revision": n.Revision, "goversion": runtime.Version(),
 	}, one)
 	m.addGauge("lockd_node_info", "The node's name; always 1.", prometheus.Labels{"node": n.Name}, one)
-	m.addGauge("lockd_insecure", "1 if --insecure allows other machines to connect without encryption, else 0.", nil, func() float64 { return boolToFloat(n.IsInsecure) })
+	m.addGauge("lockd_insecure", "1 if the node accepts other machines without encryption or access control, else 0.", nil,
+		func() float64 { return boolToFloat(n.IsInsecure || isInsecure()) })
 	m.addGauge("lockd_ring_epoch", "Version of the hash ring that this node routes by.", nil, func() float64 { return float64(epoch()) })
 	m.addGauge("lockd_groups", "Raft groups of the cluster, the system group included, as this node knows them.", nil, func() float64 { return float64(groups()) })
 }

@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -73,7 +72,7 @@ var errNoOwnAuthority = errors.New("--secure: this cluster has no authority of i
 // listeners that other machines can reach, or returns errOpenCluster for a node with --secure.
 // It deletes the admin token if the cluster does not know it: the cluster existed before,
 // another of its first nodes has created it, or the token has expired.
-func checkProtection(ctx context.Context, c Config, token *access.Token, listeners []net.Addr, node *sharding.Node, logger zerolog.Logger) error {
+func checkProtection(ctx context.Context, c Config, token *access.Token, reachable []net.Addr, node *sharding.Node, logger zerolog.Logger) error {
 	p, err := node.AccessPolicy(ctx)
 	for ; err != nil; p, err = node.AccessPolicy(ctx) {
 		select {
@@ -96,7 +95,7 @@ func checkProtection(ctx context.Context, c Config, token *access.Token, listene
 	case !p.Open:
 		return nil
 	}
-	for _, addr := range slices.DeleteFunc(listeners, func(a net.Addr) bool { return !isReachable(a) }) {
+	for _, addr := range reachable {
 		logger.Warn().Stringer("address", addr).
 			Msg("the cluster is open: every client that can connect to this address can take and release all locks; secure it with \"lockd access enable\", or allow only trusted networks")
 	}

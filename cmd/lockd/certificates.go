@@ -196,26 +196,6 @@ func (c Config) removeAuthorities() error {
 	return nil
 }
 
-// checkExposure returns an error if other machines can connect without encryption, unless
-// Insecure allows that.
-func (c Config) checkExposure(clients []net.Addr, peers net.Addr, logger zerolog.Logger) error {
-	var problems []error
-	check := func(addr net.Addr, isEncrypted bool, certificate string) {
-		switch {
-		case isEncrypted || !isReachable(addr):
-		case c.Insecure:
-			logger.Warn().Stringer("address", addr).Msg("--insecure: everybody who can connect to this address can read and change all locks; allow only trusted networks")
-		default:
-			problems = append(problems, fmt.Errorf("other machines can connect to %v, without encryption: start the node with --secure, with certificates of your own (--%s), or with --insecure in a network that you trust", addr, certificate))
-		}
-	}
-	for _, addr := range clients {
-		check(addr, c.TLS.Cert != "" || c.servesIssuedCertificate(), "tls-cert")
-	}
-	check(peers, c.TLS.PeerCert != "" || c.Secure, "peer-cert")
-	return errors.Join(problems...)
-}
-
 // isASCII reports whether a certificate can have a name. Others are written with "xn--".
 func isASCII(name string) bool {
 	return !strings.ContainsFunc(name, func(r rune) bool { return r > unicode.MaxASCII })

@@ -67,8 +67,9 @@ type clientServer struct {
 // clientServers are the servers of the REST API and, if it is configured, of Consul's API.
 type clientServers []clientServer
 
-func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
-	service := meteredService{node, m, c.lastBackup(), logger}
+func newClientServers(c Config, l clientListeners, e exposure, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
+	isInsecure := e.insecurityOf(node)
+	service := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
 	rest := httpapi.New(httpapi.Config{
 		ClusterID: node.ClusterID,
 		AuditLog:  auditLog,
@@ -76,13 +77,14 @@ func newClientServers(c Config, l clientListeners, node *sharding.Node, auditLog
 			return m.Route(method, route).ObserveRequest
 		},
 		MetricsPage: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
-		WebPages:    webui.New,
+		WebPages:    func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
 		Config: guard.Config{
-			Logger:        logger.With().Str("part", "http").Logger(),
-			NodeHostnames: c.ownHostnames(l[0].Addr().String()),
-			AllowedHosts:  c.Addrs.AllowedHosts,
-			Quotas:        c.callerQuotas(l[0].maxConns),
-			CountRefusal:  func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
+			Logger:          logger.With().Str("part", "http").Logger(),
+			NodeHostnames:   c.ownHostnames(l[0].Addr().String()),
+			AllowedHosts:    c.Addrs.AllowedHosts,
+			RestrictSources: e.restrictsClients(),
+			Quotas:          c.callerQuotas(l[0].maxConns),
+			CountRefusal:    func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
 		},
 	}, service)
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}

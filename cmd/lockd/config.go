@@ -45,7 +45,7 @@ type Config struct {
 	// Secure makes a new cluster ask every caller for a rule. The node refuses to serve a
 	// cluster that is open.
 	Secure bool
-	// Insecure allows other machines to connect without encryption.
+	// Insecure lifts the restrictions of listeners without encryption: see exposure.
 	Insecure bool
 	TLS      TLSConfig
 	// AuditLog is the file of the audit log. If it is empty, audit lines go to the log of the
@@ -157,9 +157,10 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases, "`number` of leases that callers with the same name may have in each group; 0: any")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits, "`number` of requests of callers with the same name that may wait at this node; 0: any")
 	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate, "`number` of requests per second that callers with the same name may send to this node, without renewals and releases; 0: any")
-	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts, "`names` that clients may use for this node in Host, besides localhost, IP addresses and the host of --advertise-listen")
+	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts, "`names` that browsers and backups may use for this node in Host, besides localhost, IP addresses and the host of --advertise-listen")
 	f.BoolVar(&c.Secure, "secure", c.Secure, "begin a new cluster that encrypts all connections and asks every caller for a token, or join one; the first token is in DATA-DIR/admin.token, the authority for clients in DATA-DIR/ca.pem")
-	f.BoolVar(&c.Insecure, "insecure", c.Insecure, "listen for other machines without encryption: everybody in their network can read and change all locks")
+	f.BoolVar(&c.Insecure, "insecure", c.Insecure, "without encryption, also serve public addresses, and backups, access and cluster changes beyond loopback: "+
+		"everybody who can connect can read and change all locks")
 	f.StringVar(&c.Cluster.Invitation, "invitation", c.Cluster.Invitation, "`text` that lets this node join a secured cluster, once; lockd access invite prints it")
 	f.StringVar(&c.TLS.PeerCert, "peer-cert", c.TLS.PeerCert, "PEM `file` with this node's certificate for connections between nodes; they use TLS with peer-cert, peer-key and peer-ca")
 	f.StringVar(&c.TLS.PeerKey, "peer-key", c.TLS.PeerKey, "PEM `file` with the private key of --peer-cert")

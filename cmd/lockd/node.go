@@ -101,9 +101,10 @@ func (c Config) initialMembers(peerListen string) []routing.Member {
 
 // registerMetrics registers the metrics that are read from the node and the process at
 // each scrape.
-func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config, node *sharding.Node) {
+func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config, node *sharding.Node, e exposure) {
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	m.AddNodeMetrics(metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision(), IsInsecure: c.Insecure}, node.RingEpoch, node.GroupCount)
+	process := metrics.ProcessInfo{Name: c.Name, Version: version, Revision: buildRevision()}
+	m.AddNodeMetricsFunc(process, e.insecurityOf(node), node.RingEpoch, node.GroupCount)
 	m.AddAccessTokens(func() time.Time {
 		if t := node.Topology(); t != nil {
 			return t.AccessPolicy.FirstExpiry()

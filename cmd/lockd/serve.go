@@ -98,9 +98,8 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer peers.Close()
-	if err := c.checkExposure(clients.addrs(), peers.Addr(), logger); err != nil {
-		return err
-	}
+	exposed := c.exposure(clients.addrs(), peers.Addr())
+	exposed.logPlainListeners(logger)
 	if err := c.removeAuthorities(); err != nil {
 		return err
 	}
@@ -113,7 +112,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 			return fmt.Errorf("--secure: %w", err)
 		}
 	}
-	node, err := openClusterNode(ctx, c, rest.Addr(), peers, by, logger, m, func() { close(retired) }, fatal)
+	node, err := openClusterNode(ctx, c, rest.Addr(), exposed.peerListener(peers), by, logger, m, func() { close(retired) }, fatal)
 	if err != nil && ctx.Err() != nil {
 		logger.Info().Err(err).Msg("stopped before the node had joined the cluster")
 		return nil
@@ -121,8 +120,8 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	registerMetrics(registry, m, c, node)
-	servers, restAPI := newClientServers(c, clients, node, auditLog, logger, m, registry)
+	registerMetrics(registry, m, c, node, exposed)
+	servers, restAPI := newClientServers(c, clients, exposed, node, auditLog, logger, m, registry)
 	issued, err := c.issuedListenerConfig(node)
 	if err != nil {
 		return err
@@ -148,7 +147,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		go admin.Serve(l) // returns when it is closed; the node works without it
 	}
 	go func() {
-		if err := checkProtection(ctx, c, by.firstToken, clients.addrs(), node, logger); err != nil {
+		if err := checkProtection(ctx, c, by.firstToken, exposed.reachableClients, node, logger); err != nil {
 			fatal(err)
 		}
 	}()
@@ -201,12 +200,6 @@ func listenLimited(setting, addr string, connections int, logger zerolog.Logger)
 		return nil, fmt.Errorf("%s: %w", setting, err)
 	}
 	return &limitedListener{Listener: l, maxConns: connections, refusals: logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second})}, nil
-}
-
-// isReachable reports whether other machines may connect to a listener.
-func isReachable(addr net.Addr) bool {
-	host, _, err := net.SplitHostPort(addr.String())
-	return err == nil && !net.ParseIP(host).IsLoopback()
 }
 
 // notifySystemd tells systemd the state of the service, if systemd has started it. A node is

@@ -337,53 +337,6 @@ func writeNewerFormat(t *testing.T, dir string) {
 	}
 }
 
-// A node does not let other machines connect without encryption, unless it is told to.
-func TestNodeIsNotExposedByMistake(t *testing.T) {
-	const warning = "allow only trusted networks"
-	for _, setting := range []string{"--listen", "--peer-listen", "--consul-listen"} {
-		addrs := map[string]string{"--listen": "127.0.0.1:0", "--peer-listen": "127.0.0.1:0", "--consul-listen": "127.0.0.1:0"}
-		addrs[setting] = "0.0.0.0:0"
-		args := []string{"serve", "--data-dir", t.TempDir()}
-		for name, addr := range addrs {
-			args = append(args, name, addr)
-		}
-		status, _, stderr := lockd(t, args...)
-		if status != cli.ExitFailed || !strings.Contains(stderr, "--secure") || !strings.Contains(stderr, "--insecure") {
-			t.Errorf("%s 0.0.0.0: exit status %d: %s", setting, status, stderr)
-		}
-	}
-
-	read, logs := io.Pipe()
-	node := start(t, logs, "--insecure", "--data-dir", t.TempDir(), "--listen", "0.0.0.0:0", "--peer-listen", "0.0.0.0:0")
-	for path, notice := range map[string]string{"/metrics": "\nlockd_insecure 1\n", "/v1/cluster": `"insecure":true`} {
-		resp, err := http.Get(node.url + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil || !bytes.Contains(text, []byte(notice)) {
-			t.Errorf("%s does not tell that the node is insecure: %v", path, err)
-		}
-	}
-	lines := bufio.NewScanner(read)
-	for left := 2; left > 0 && lines.Scan(); { // for clients, and for nodes
-		if strings.Contains(lines.Text(), warning) {
-			left--
-		}
-	}
-	go io.Copy(io.Discard, read)
-	if status := node.stop(); status != cli.ExitOK {
-		t.Errorf("exit status %d", status)
-	}
-
-	loopback := new(bytes.Buffer)
-	start(t, loopback, "--data-dir", t.TempDir()).stop()
-	if strings.Contains(loopback.String(), warning) {
-		t.Errorf("a node on loopback warns:\n%s", loopback)
-	}
-}
-
 // stuck is a writer that blocks until it is released.
 type stuck struct{ released chan struct{} }
 

@@ -78,7 +78,8 @@ type Config struct {
 	// LocalHello describes this process to its peers.
 	LocalHello Hello
 	// Listener accepts connections of peers. It must already listen; Close closes it. It may
-	// be a ConnectionKeeper.
+	// be a ConnectionKeeper. If it has a method CheckSource(remote net.Addr, isJoin bool) error,
+	// an error of that method refuses a stream.
 	Listener net.Listener
 	// PeerAddresses contains the addresses of the other nodes by raft id. An entry for
 	// this node is ignored.

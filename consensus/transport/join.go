@@ -80,6 +80,9 @@ func askToJoin(ctx context.Context, cc *clientConn, payload []byte) ([]byte, err
 
 // serveJoin answers a join request.
 func (t *Transport) serveJoin(_ any, stream grpc.ServerStream) error {
+	if err := t.checkSource(stream, true); err != nil {
+		return err
+	}
 	payload, err := t.receiveFirstFrame(stream)
 	if err != nil {
 		return err

@@ -51,6 +51,9 @@ func newGRPCServer(t *Transport) *grpc.Server {
 		d := streamDesc
 		d.StreamName = name
 		d.Handler = func(_ any, stream grpc.ServerStream) error {
+			if err := t.checkSource(stream, false); err != nil {
+				return err
+			}
 			h, err := t.receiveClientHello(stream)
 			if err != nil {
 				return err

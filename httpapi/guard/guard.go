@@ -21,13 +21,16 @@ import (
 // Config has the settings of a Guard. All fields are optional.
 type Config struct {
 	Logger zerolog.Logger
-	// NodeHostnames are the host names of this node, without port. The Host header of a
-	// request must have one of them, "localhost" or an IP address.
+	// NodeHostnames are the host names of this node, without port. Besides them, the Host
+	// header may name "localhost" or an IP address: see CheckHostAndOrigin.
 	NodeHostnames []string
 	// AllowedHosts are further host names, without port, that are allowed in Host and
 	// Origin.
 	AllowedHosts []string
-	Quotas       Quotas
+	// RestrictSources makes the listeners of NewServer that other machines can reach serve only loopback and private
+	// source addresses, and privileged requests only from loopback: see Admit and AdmitPrivileged.
+	RestrictSources bool
+	Quotas          Quotas
 	// CountRefusal is called for each request that exceeds Quotas.
 	CountRefusal func(api.Quota)
 }
@@ -94,14 +97,14 @@ func (l serverErrorLog) Write(line []byte) (int, error) {
 	return l.Logger.Write(line)
 }
 
-// ProtectConsul returns a handler for Consul's API. It refuses the same Hosts, Origins and tokens
+// ProtectConsul returns a handler for Consul's API. It refuses the same sources, Hosts, Origins and tokens
 // as the REST API, and replies with refuse. The handler finds the caller with access.CallerOf. The
 // context of a request ends when its caller loses a rule. A new rule does not end it, because programs
 // give up a lock when they cannot watch its key.
 func (g *Guard) ProtectConsul(consul http.Handler, refuse func(http.ResponseWriter, *http.Request, *Caller, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var c Caller
-		err := g.CheckHostAndOrigin(r)
+		err := g.Admit(r)
 		if err == nil {
 			if token := r.Header.Get("X-Consul-Token"); token != "" && len(r.Header["Authorization"]) == 0 {
 				r.Header["Authorization"] = []string{"Bearer " + token}

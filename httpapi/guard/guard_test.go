@@ -114,14 +114,14 @@ func TestConsulRequestsEndWithoutTheirRules(t *testing.T) {
 	}
 }
 
-func TestIsLoopback(t *testing.T) {
+func TestKindOfListener(t *testing.T) {
 	for addr, loopback := range map[string]bool{"127.0.0.1:80": true, "[::1]:80": true, "127.3.2.1:80": true, "0.0.0.0:80": false, "[::]:80": false, "10.0.0.1:80": false} {
 		tcp, err := net.ResolveTCPAddr("tcp", addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := isLoopback(tcp); got != loopback {
-			t.Errorf("isLoopback(%s) = %v", addr, got)
+		if got := kindOfListener(tcp); got == unknownListener || (got == loopbackListener) != loopback {
+			t.Errorf("kindOfListener(%s) = %v", addr, got)
 		}
 	}
 }

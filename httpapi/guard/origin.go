@@ -1,10 +1,8 @@
 package guard
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -26,23 +24,14 @@ func (e *UnknownHostError) Error() string {
 	return fmt.Sprintf("Host names %q, which is no name of this node; if clients are meant to reach it under that name, start it with --allowed-hosts %s", ShortenForError(e.host), name)
 }
 
-// loopbackContextKey marks the contexts of connections to a loopback listener.
-type loopbackContextKey struct{}
-
-func listenerContext(l net.Listener) context.Context {
-	return context.WithValue(context.Background(), loopbackContextKey{}, isLoopback(l.Addr()))
-}
-
-func isLoopback(addr net.Addr) bool {
-	tcp, ok := addr.(*net.TCPAddr)
-	return ok && tcp.IP.IsLoopback()
-}
-
 // CheckHostAndOrigin returns UnknownHostError or ErrCrossOrigin for a request that a web page may
-// have made a browser send.
+// have made a browser send. Programs reach a node beyond loopback through DNS names and load balancers
+// that it cannot know, so there it accepts any Host from them.
 func (g *Guard) CheckHostAndOrigin(r *http.Request) error {
-	if !g.isOwnHost(r) {
-		return &UnknownHostError{r.Host}
+	if listenerOf(r) != reachableListener || mayBeFromBrowser(r.Header) {
+		if err := g.CheckHost(r); err != nil {
+			return err
+		}
 	}
 	if site := r.Header["Sec-Fetch-Site"]; len(site) > 0 {
 		if site[0] != "same-origin" && site[0] != "none" && !isPageVisit(r) {
@@ -56,6 +45,33 @@ func (g *Guard) CheckHostAndOrigin(r *http.Request) error {
 	return nil
 }
 
+// CheckHost returns UnknownHostError unless Host names this node, whoever has sent the request.
+func (g *Guard) CheckHost(r *http.Request) error {
+	if !g.isOwnHost(r) {
+		return &UnknownHostError{r.Host}
+	}
+	return nil
+}
+
+// browserHeaders are sent by browsers, and hardly by any other client.
+var browserHeaders = []string{"Origin", "Referer", "Sec-Fetch-Site", "Sec-Fetch-Dest", "Upgrade-Insecure-Requests"}
+
+// mayBeFromBrowser reports whether a browser may have sent a request, whatever its page has done to hide that.
+//
+// After DNS rebinding, a GET over plain HTTP has neither Origin nor Sec-Fetch-*. The page can suppress Referer, and in
+// some browsers it can replace User-Agent. It can also replace the value of Accept-Language, but it cannot remove that
+// header, so the presence counts, even with an empty value.
+//
+// Node's fetch sends Accept-Language too. It differs by Sec-Fetch-Mode, which no page can set, and which a browser sends
+// only together with Sec-Fetch-Site or Origin.
+func mayBeFromBrowser(h http.Header) bool {
+	has := func(name string) bool { return len(h[name]) > 0 }
+	if slices.ContainsFunc(browserHeaders, has) || strings.HasPrefix(h.Get("User-Agent"), "Mozilla/") {
+		return true
+	}
+	return has("Accept-Language") && !has("Sec-Fetch-Mode")
+}
+
 // isOwnHost reports whether Host names this node. It accepts a request without Host: that
 // is HTTP/1.0, which browsers do not send. It accepts IP addresses, because DNS rebinding
 // needs a name; a loopback listener accepts loopback addresses only.
@@ -65,8 +81,7 @@ func (g *Guard) isOwnHost(r *http.Request) bool {
 		return true
 	}
 	if ip, err := netip.ParseAddr(name); err == nil {
-		loopbackOnly, _ := r.Context().Value(loopbackContextKey{}).(bool)
-		if ip.IsLoopback() || !loopbackOnly {
+		if ip.IsLoopback() || listenerOf(r) != loopbackListener {
 			return true
 		}
 	}

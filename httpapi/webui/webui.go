@@ -42,18 +42,25 @@ type page struct {
 	Search  string // the text in the search field
 	Now     time.Time
 	Content any
+	// IsInsecure shows a warning that the node is not protected from other machines.
+	IsInsecure bool
 }
 
 // pages renders the pages.
 type pages struct {
-	rest      http.Handler
-	templates map[string]*template.Template // by the name of the file
+	rest       http.Handler
+	isInsecure func() bool
+	templates  map[string]*template.Template // by the name of the file
 }
 
 // New returns the handler of the pages under /ui/. They read and change locks through the handler of
 // the REST API.
-func New(rest http.Handler) http.Handler {
-	p := &pages{rest: rest, templates: parsePages()}
+func New(rest http.Handler) http.Handler { return NewWithWarning(rest, func() bool { return false }) }
+
+// NewWithWarning is New with a warning on every page while isInsecure reports that the node accepts other machines
+// without encryption or access control.
+func NewWithWarning(rest http.Handler, isInsecure func() bool) http.Handler {
+	p := &pages{rest: rest, isInsecure: isInsecure, templates: parsePages()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ui/{$}", p.showNow)
 	mux.HandleFunc("GET /ui/locks", p.showLocks)
@@ -97,6 +104,7 @@ func parsePages() map[string]*template.Template {
 
 func (p *pages) render(w http.ResponseWriter, status int, name string, data *page) {
 	data.Now = time.Now()
+	data.IsInsecure = p.isInsecure()
 	var text bytes.Buffer
 	if err := p.templates[name].Execute(&text, data); err != nil {
 		panic(fmt.Errorf("template %s: %w", name, err)) // httpapi logs it

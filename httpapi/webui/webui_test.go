@@ -275,3 +275,17 @@ func TestMetadataIsOfTheNamedHolder(t *testing.T) {
 		t.Errorf("the page shows the metadata of another holder: %s", html)
 	}
 }
+
+func TestEveryPageWarnsWhileTheNodeIsInsecure(t *testing.T) {
+	var isInsecure bool
+	pages := NewWithWarning(newFakeREST(t), func() bool { return isInsecure })
+	for _, isInsecure = range []bool{true, false} {
+		for _, path := range []string{"/ui/", "/ui/locks", "/ui/cluster", "/ui/locks/jobs/nightly", "/ui/missing"} {
+			w := httptest.NewRecorder()
+			pages.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+			if warns := strings.Contains(w.Body.String(), "This node is insecure"); warns != isInsecure {
+				t.Errorf("%s, insecure %v: warning %v", path, isInsecure, warns)
+			}
+		}
+	}
+}

@@ -34,6 +34,8 @@ type Attack struct {
 	// Rebinds tells that PageHost stands for the node as soon as the page is loaded, as in DNS
 	// rebinding. The node then has the page's own origin.
 	Rebinds bool
+	// UserAgent, if set, replaces that header after rebinding. Chromium does not let a page do so, but other browsers do.
+	UserAgent string
 }
 
 // Run opens the page in a new browser. It returns what the page could read, by the way in which
@@ -46,7 +48,12 @@ func (a Attack) Run(t testing.TB) (read map[string]string) {
 	}
 	// The name has one address only. So the page's server passes on what a browser would send
 	// to the node after the address has changed, with the same headers.
-	toNode := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = node.Scheme, node.Host }}
+	toNode := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		r.Out.URL.Scheme, r.Out.URL.Host = node.Scheme, node.Host
+		if a.UserAgent != "" {
+			r.Out.Header.Set("User-Agent", a.UserAgent)
+		}
+	}}
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/attack.html":
@@ -78,6 +85,7 @@ func RunForeignPages(t testing.TB, nodeURL string) {
 	t.Helper()
 	for _, a := range []Attack{
 		{PageHost: "evil.example"}, {PageHost: "evil.example", Rebinds: true}, {PageHost: "127.0.0.1"}, {PageHost: "localhost"},
+		{PageHost: "evil.example", Rebinds: true, UserAgent: "node"},
 	} {
 		a.NodeURL = nodeURL
 		for way, text := range a.Run(t) {

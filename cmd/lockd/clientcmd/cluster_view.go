@@ -48,6 +48,10 @@ func yesNo(b bool) string {
 func (c *clusterCall) showStatus(ctx context.Context) error {
 	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, func(out io.Writer, v *api.Cluster) {
 		fmt.Fprintf(out, "cluster %s, format %d, epoch %d of the ring, as %s knows it\n%s\n\n", v.ID, v.Format, v.Epoch, v.Node, toleranceText(v))
+		if v.Insecure {
+			fmt.Fprintf(out, "INSECURE: %s accepts other machines without encryption or without access control; "+
+				"see --secure in lockd serve --help\n\n", v.Node)
+		}
 		writeNodes(out, v)
 		fmt.Fprintln(out)
 		writeGroups(out, v.Groups)

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"net"
+	"slices"
+
+	"github.com/rs/zerolog"
+
+	"lockd/api"
+	"lockd/httpapi"
+	"lockd/internal/source"
+	"lockd/sharding"
+)
+
+// exposure says how other machines can reach a node.
+//
+// A listener that they can reach without encryption is restricted, unless --insecure allows such connections. It
+// serves only private networks, and what could take over the cluster only on loopback: see package source.
+type exposure struct {
+	hasInsecureFlag bool
+	// reachableClients are the listeners for clients that other machines can connect to.
+	reachableClients []net.Addr
+	// plainClients and plainPeers are the reachable listeners without encryption.
+	plainClients, plainPeers []net.Addr
+}
+
+func (c Config) exposure(clients []net.Addr, peers net.Addr) exposure {
+	e := exposure{hasInsecureFlag: c.Insecure}
+	e.reachableClients = slices.DeleteFunc(slices.Clone(clients), func(a net.Addr) bool { return !isReachable(a) })
+	if c.TLS.Cert == "" && !c.servesIssuedCertificate() {
+		e.plainClients = e.reachableClients
+	}
+	if c.TLS.PeerCert == "" && !c.Secure && isReachable(peers) {
+		e.plainPeers = []net.Addr{peers}
+	}
+	return e
+}
+
+// isReachable reports whether other machines may connect to a listener.
+func isReachable(addr net.Addr) bool {
+	host, _, err := net.SplitHostPort(addr.String())
+	return err == nil && !net.ParseIP(host).IsLoopback()
+}
+
+func (e exposure) restrictsClients() bool { return len(e.plainClients) > 0 && !e.hasInsecureFlag }
+func (e exposure) restrictsPeers() bool   { return len(e.plainPeers) > 0 && !e.hasInsecureFlag }
+
+// isInsecure reports whether the node accepts other machines without encryption or without access control.
+func (e exposure) isInsecure(isClusterOpen bool) bool {
+	lacksEncryption := e.hasInsecureFlag || len(e.plainClients) > 0 || len(e.plainPeers) > 0
+	return lacksEncryption || isClusterOpen && len(e.reachableClients) > 0
+}
+
+// insecurityOf returns isInsecure for the current policy of a node, because a cluster can be secured while it runs. A
+// cluster counts as open until the node knows it.
+func (e exposure) insecurityOf(node *sharding.Node) func() bool {
+	return func() bool {
+		t := node.Topology()
+		return e.isInsecure(t == nil || t.AccessPolicy.Open)
+	}
+}
+
+// logPlainListeners warns of each listener that other machines can reach without encryption.
+func (e exposure) logPlainListeners(logger zerolog.Logger) {
+	message := "insecure: other machines can connect to this address without encryption, so it serves only loopback " +
+		"and private addresses, and backups, access and cluster changes only to loopback; " +
+		"start the node with --secure, or with --insecure in a network that you trust"
+	if e.hasInsecureFlag {
+		message = "--insecure: everybody who can connect to this address can read and change all locks; " +
+			"allow only trusted networks"
+	}
+	for _, addr := range slices.Concat(e.plainClients, e.plainPeers) {
+		logger.Warn().Stringer("address", addr).Msg(message)
+	}
+}
+
+// peerListener returns the listener for other nodes, restricted if necessary.
+func (e exposure) peerListener(l *limitedListener) net.Listener {
+	if e.restrictsPeers() {
+		return restrictedPeerListener{l}
+	}
+	return l
+}
+
+// restrictedPeerListener lets members connect from private networks. A join changes the cluster, and gives the new
+// node all of its data, as a backup would.
+type restrictedPeerListener struct{ *limitedListener }
+
+// CheckSource is called by package transport for each stream.
+func (restrictedPeerListener) CheckSource(remote net.Addr, isJoin bool) error {
+	if isJoin {
+		return source.CheckLoopback(remote.String())
+	}
+	return source.CheckPrivate(remote.String())
+}
+
+// exposedService adds the exposure of this node to its description of the cluster.
+type exposedService struct {
+	httpapi.Service
+	isInsecure func() bool
+}
+
+// DescribeCluster implements httpapi.Service.
+func (s exposedService) DescribeCluster(ctx context.Context) (api.Cluster, error) {
+	c, err := s.Service.DescribeCluster(ctx)
+	c.Insecure = c.Insecure || s.isInsecure()
+	return c, err
+}
