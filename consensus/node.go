@@ -146,8 +146,13 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	data, err := storage.LoadDataFormat(store)
+	if err != nil {
+		return nil, err
+	}
 	registry.namesAreProven = cfg.Certificates.ProveNames()
-	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), oldestFormat: cfg.Hello.OldestFormat, stop: make(chan struct{})}
+	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), stop: make(chan struct{})}
+	n.oldestFormat = oldestPeerFormat(cfg.Hello, data.FormatNumber)
 	n.standstillDetector = NewStandstillDetector(cfg.Now(), cfg.ElectionTimeout)
 	n.groups.Store(&map[GroupID]*Group{})
 	n.storeWriter = newStoreWriter(store, cfg.Observer.Fsync, n.reportFatal, cfg.Now)
@@ -159,6 +164,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	}
 	self, me := cfg.Hello, registry.identity
 	self.ClusterID, self.Name, self.Node, self.StoreID, self.Boot = me.ClusterID, me.Name, uint64(me.Node), me.StoreID, cfg.Boot
+	self.OldestFormat = n.oldestFormat
 	n.transport = transport.New(transport.Config{
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
@@ -189,12 +195,20 @@ func (n *Node) SetClusterID(id string) error {
 }
 
 // SetClusterFormat sets the data format that the cluster uses now. Peers that do not
-// speak it are refused from then on.
+// speak it are refused from then on. If it is older than Hello.OldestFormat, so are all that do
+// not speak Hello.NewestFormat.
 func (n *Node) SetClusterFormat(format uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.oldestFormat = max(n.oldestFormat, format)
-	n.transport.UpdateHello(func(h *transport.Hello) { h.OldestFormat = n.oldestFormat })
+	oldest := oldestPeerFormat(n.cfg.Hello, format)
+	if oldest <= n.oldestFormat {
+		return
+	}
+	n.oldestFormat = oldest
+	n.transport.UpdateHello(func(h *transport.Hello) { h.OldestFormat = oldest })
+	if oldest > format {
+		n.reopenLinks() // a node without data has accepted its peers before it knew the cluster's format
+	}
 }
 
 // StartReplica starts this node's replica of a group, or returns the Group if it is
@@ -573,6 +587,7 @@ func (h *transportHandler) RefusedByPeer(by uint64, reason string) {
 	n.mu.Lock()
 	wrong, isNew := n.peerRegistry.RefusedByPeer(NodeID(by))
 	n.mu.Unlock()
+	reason = withStopAllAdvice(reason)
 	switch {
 	case wrong:
 		n.reportFatal(fmt.Errorf("node %d refuses this node: %s", by, reason))
