@@ -17,7 +17,10 @@ import (
 
 // DescribeCluster implements the Service of the REST API.
 func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
-	t := n.Topology()
+	t, err := n.awaitTopology(ctx)
+	if err != nil {
+		return api.Cluster{}, err
+	}
 	c := api.Cluster{ID: t.ClusterID, Version: n.cfg.Hello.Version, Node: n.cfg.Name, Format: t.ClusterFormat, Epoch: t.RingEpoch, Insecure: n.cfg.IsInsecure}
 	up := n.connectedNodes()
 	for _, m := range t.Nodes {
