@@ -5,25 +5,53 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 )
 
-// otherUsers are the permissions of the directory's group and of all other users.
-const otherUsers fs.FileMode = 0o077
-
-// MakePrivate removes all permissions of other users from a data directory, which has among other
-// things the key that signs leases. Its files get their permissions from the umask of the process.
-// A missing directory is not an error.
+// MakePrivate removes all permissions of other users from a data directory and its files,
+// among them the key that signs leases. New files get their permissions from the umask of
+// the process. A missing directory is not an error.
 func MakePrivate(dir string) error {
 	info, err := os.Stat(dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
-	case info.Mode()&fs.ModeSticky != 0: // such as /tmp
-		return fmt.Errorf("%s is shared by many users; name a directory inside it", dir)
-	case info.Mode()&otherUsers == 0:
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return os.Chmod(dir, info.Mode()&^otherUsers)
+	if err != nil {
+		return err
+	}
+	if info.Mode()&fs.ModeSticky != 0 { // such as /tmp
+		return fmt.Errorf("%s is shared by many users; name a directory inside it", dir)
+	}
+	err = makePrivate(dir, info)
+	for _, part := range []string{"", walDirName, snapshotsDirName} {
+		err = errors.Join(err, makeFilesPrivate(filepath.Join(dir, part)))
+	}
+	return err
+}
+
+func makeFilesPrivate(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		info, infoErr := entry.Info()
+		if infoErr == nil && info.Mode().Type() != fs.ModeSymlink {
+			infoErr = makePrivate(filepath.Join(dir, entry.Name()), info)
+		}
+		if !errors.Is(infoErr, fs.ErrNotExist) { // another process may have deleted the file
+			err = errors.Join(err, infoErr)
+		}
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// otherUsers are the permissions of the file's group and of all other users.
+const otherUsers fs.FileMode = 0o077
+
+func makePrivate(path string, info fs.FileInfo) error {
+	if info.Mode()&otherUsers == 0 {
+		return nil
+	}
+	return os.Chmod(path, info.Mode()&^otherUsers)
 }

@@ -12,14 +12,48 @@ func TestMakePrivate(t *testing.T) {
 	if err := MakePrivate(dir); err != nil {
 		t.Fatalf("a directory that is still to be made: %v", err)
 	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
+	outside := filepath.Join(t.TempDir(), "outside")
+	for path, mode := range map[string]fs.FileMode{
+		dir: 0o755 | fs.ModeDir, filepath.Join(dir, walDirName): 0o777 | fs.ModeDir, filepath.Join(dir, snapshotsDirName): 0o750 | fs.ModeDir,
+		outside: 0o644, filepath.Join(dir, "MANIFEST-000001"): 0o644, filepath.Join(dir, walDirName, "000002.log"): 0o666, filepath.Join(dir, snapshotsDirName, "1"): 0o640,
+	} {
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		var err error
+		if mode.IsDir() {
+			err = os.MkdirAll(path, 0o755)
+		} else {
+			err = os.WriteFile(path, nil, mode)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.Chmod(path, mode); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Symlink(outside, filepath.Join(dir, "link")); err != nil {
 		t.Fatal(err)
 	}
 	if err := MakePrivate(dir); err != nil {
 		t.Fatal(err)
 	}
-	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("it is %v, %v", info.Mode(), err)
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.Type() == fs.ModeSymlink {
+			return err
+		}
+		info, err := entry.Info()
+		if err == nil && info.Mode()&otherUsers != 0 {
+			t.Errorf("%s is %s", path, info.Mode())
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	if info, err := os.Stat(outside); err != nil || info.Mode() != 0o644 {
+		t.Errorf("a file outside the directory: %v, %v", info.Mode(), err)
 	}
 }
 

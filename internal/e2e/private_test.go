@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"lockd/internal/proc"
 )
@@ -27,6 +28,21 @@ func TestFilesArePrivate(t *testing.T) {
 	lockd(t, "cluster", "backup", backup, "--addr", c.Nodes[0].URL)
 	lockd(t, "restore", "--from", backup, "--data-dir", restored)
 	mustBePrivate(t, data, restored, backup)
+
+	// Older versions have created files with these permissions.
+	c.Nodes[0].Kill()
+	err := filepath.WalkDir(data, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return os.Chmod(path, 0o755)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Nodes[0].Start()
+	c.Nodes[0].AwaitReady(20 * time.Second)
+	mustBePrivate(t, data)
 }
 
 func mustBePrivate(t *testing.T, paths ...string) {
