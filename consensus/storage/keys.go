@@ -106,7 +106,10 @@ const recordVersion = 1
 
 func encodeSnapshotMeta(m SnapshotMeta) []byte {
 	raftMeta := raftpb.SnapshotMetadata{ConfState: m.ConfState, Index: m.Index, Term: m.Term}
-	encoded, _ := raftMeta.Marshal() // raftpb has no field whose encoding can fail
+	encoded, err := raftMeta.Marshal()
+	if err != nil { // raftpb has no field whose encoding can fail
+		panic(fmt.Sprintf("storage: marshal snapshot metadata: %v", err))
+	}
 	b := binary.BigEndian.AppendUint64([]byte{recordVersion}, m.SizeBytes)
 	b = binary.BigEndian.AppendUint64(b, m.Checksum)
 	return append(b, encoded...)

@@ -141,7 +141,9 @@ func (s *PebbleStore) showGroup(g GroupState) {
 
 // stageWrites encodes writes into the batch and sets stagedGroups.
 func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
-	s.beginCommit()
+	if err := s.beginCommit(); err != nil {
+		return err
+	}
 	clear(s.stagedGroups)
 	for i := range writes {
 		w := &writes[i]
@@ -158,7 +160,9 @@ func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
 				return err
 			}
 		}
-		s.encodeWrite(w, old, next)
+		if err := s.encodeWrite(w, old, next); err != nil {
+			return err
+		}
 		s.stagedGroups[w.Group] = next
 	}
 	return nil
@@ -166,30 +170,51 @@ func (s *PebbleStore) stageWrites(writes []GroupWrite) error {
 
 // encodeWrite encodes the write of one group into the batch. If two operations have the
 // same key, the later one wins.
-func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) {
-	last := old.LastIndex
-	if w.InstallSnapshot {
-		s.deleteEntries(w.Group, old.FirstIndex, last+1)
-		last = w.Snapshot.Index
-	}
-	for i := range w.Entries {
-		s.putMessage(groupRecordKey{Group: w.Group, Kind: kindEntry, Index: w.Entries[i].Index}, &w.Entries[i])
-	}
-	if n := len(w.Entries); n > 0 {
-		s.deleteEntries(w.Group, w.Entries[n-1].Index+1, last+1)
+func (s *PebbleStore) encodeWrite(w *GroupWrite, old, next GroupState) error {
+	if err := s.encodeEntries(w, old); err != nil {
+		return err
 	}
 	if w.Snapshot != nil {
-		s.putRecord(groupRecordKey{Group: w.Group, Kind: kindSnapshot}, encodeSnapshotMeta(*w.Snapshot))
+		if err := s.putRecord(w.Group, kindSnapshot, encodeSnapshotMeta(*w.Snapshot)); err != nil {
+			return err
+		}
 	}
 	if next.FirstIndex != old.FirstIndex {
 		if !w.InstallSnapshot {
-			s.deleteEntries(w.Group, old.FirstIndex, next.FirstIndex)
+			if err := s.deleteEntries(w.Group, old.FirstIndex, next.FirstIndex); err != nil {
+				return err
+			}
 		}
-		s.putRecord(groupRecordKey{Group: w.Group, Kind: kindCompacted}, encodeEntryID(EntryID{Index: next.FirstIndex - 1, Term: next.PreviousTerm}))
+		compacted := EntryID{Index: next.FirstIndex - 1, Term: next.PreviousTerm}
+		if err := s.putRecord(w.Group, kindCompacted, encodeEntryID(compacted)); err != nil {
+			return err
+		}
 	}
-	if !raft.IsEmptyHardState(w.HardState) {
-		s.putMessage(groupRecordKey{Group: w.Group, Kind: kindHardState}, &w.HardState)
+	if raft.IsEmptyHardState(w.HardState) {
+		return nil
 	}
+	return s.putMessage(groupRecordKey{Group: w.Group, Kind: kindHardState}, &w.HardState)
+}
+
+// encodeEntries encodes the new entries of a write, and deletes the entries that they or an installed snapshot replace.
+func (s *PebbleStore) encodeEntries(w *GroupWrite, old GroupState) error {
+	last := old.LastIndex
+	if w.InstallSnapshot {
+		if err := s.deleteEntries(w.Group, old.FirstIndex, last+1); err != nil {
+			return err
+		}
+		last = w.Snapshot.Index
+	}
+	for i := range w.Entries {
+		e := &w.Entries[i]
+		if err := s.putMessage(groupRecordKey{Group: w.Group, Kind: kindEntry, Index: e.Index}, e); err != nil {
+			return err
+		}
+	}
+	if n := len(w.Entries); n > 0 {
+		return s.deleteEntries(w.Group, w.Entries[n-1].Index+1, last+1)
+	}
+	return nil
 }
 
 // sizedMessage is an entry or a hard state.
@@ -199,33 +224,37 @@ type sizedMessage interface {
 }
 
 // putMessage marshals a message directly into the batch, without a copy.
-func (s *PebbleStore) putMessage(key groupRecordKey, m sizedMessage) {
+func (s *PebbleStore) putMessage(key groupRecordKey, m sizedMessage) error {
 	op := s.batch.SetDeferred(key.encodedLen(), m.Size())
 	key.encodeInto(op.Key)
-	_, _ = m.MarshalToSizedBuffer(op.Value) // raftpb has no field whose encoding can fail
-	_ = op.Finish()                         // fails only for indexed batches, and this one is not
+	if _, err := m.MarshalToSizedBuffer(op.Value); err != nil {
+		return fmt.Errorf("marshal %T: %w", m, err)
+	}
+	return op.Finish()
 }
 
-func (s *PebbleStore) putRecord(key groupRecordKey, value []byte) {
-	_ = s.batch.Set(key.encode(), value, nil) // fails only for indexed batches, and this one is not
+func (s *PebbleStore) putRecord(group uint64, kind groupRecordKind, value []byte) error {
+	key := groupRecordKey{Group: group, Kind: kind}
+	return s.batch.Set(key.encode(), value, nil)
 }
 
 // deleteEntries deletes the entries of [lo, hi) with one range tombstone.
-func (s *PebbleStore) deleteEntries(group, lo, hi uint64) {
-	if lo < hi {
-		_ = s.batch.DeleteRange(entryKey(group, lo), entryKey(group, hi), nil) // fails only for indexed batches
+func (s *PebbleStore) deleteEntries(group, lo, hi uint64) error {
+	if lo >= hi {
+		return nil
 	}
+	return s.batch.DeleteRange(entryKey(group, lo), entryKey(group, hi), nil)
 }
 
 // beginCommit starts a batch with the next commit number. Because of the number no batch
 // is empty, so that even a Write without changes syncs all earlier ones.
-func (s *PebbleStore) beginCommit() {
+func (s *PebbleStore) beginCommit() error {
 	s.batch.Reset()
 	s.commitNumber++
 	op := s.batch.SetDeferred(1, 8)
 	op.Key[0] = spaceCommit
 	binary.BigEndian.PutUint64(op.Value, s.commitNumber)
-	_ = op.Finish() // fails only for indexed batches, and this one is not
+	return op.Finish()
 }
 
 // commitBatch commits the batch. An error is final.
@@ -244,17 +273,23 @@ func (s *PebbleStore) commitBatch(sync bool) (err error) {
 		options = pebble.Sync
 	}
 	if err := s.db.Apply(s.batch, options); err != nil {
-		s.failStopFS.failPermanently(fmt.Errorf("storage: commit: %w", err))
+		return s.failPermanently(fmt.Errorf("commit: %w", err))
 	}
 	// Apply returns nil even after a failed fsync, but calls pebbleLogger.Fatalf first.
 	if err := s.failStopFS.fatalError(); err != nil || !sync {
 		return err
 	}
 	if err := writeCommitFile(s.lastSyncedFile, binary.BigEndian.AppendUint64(nil, s.commitNumber)); err != nil {
-		return err
+		return s.failPermanently(err)
 	}
 	s.lastSyncedCommit.Store(s.commitNumber)
 	return nil
+}
+
+// failPermanently makes the store refuse all later changes, and returns its first error.
+func (s *PebbleStore) failPermanently(err error) error {
+	s.failStopFS.failPermanently(fmt.Errorf("storage: %w", err))
+	return s.failStopFS.fatalError()
 }
 
 // checkUsable returns an error if the store is closed or has failed.
@@ -326,9 +361,13 @@ func (s *PebbleStore) DropGroup(id uint64) error {
 	s.mu.Lock()
 	delete(s.groups, id)
 	s.mu.Unlock()
-	s.beginCommit()
+	if err := s.beginCommit(); err != nil {
+		return s.failPermanently(err)
+	}
 	lower, upper := groupBounds(id)
-	_ = s.batch.DeleteRange(lower, upper, nil) // fails only for indexed batches
+	if err := s.batch.DeleteRange(lower, upper, nil); err != nil {
+		return s.failPermanently(err)
+	}
 	if err := s.commitBatch(true); err != nil {
 		return err
 	}
@@ -361,8 +400,12 @@ func (s *PebbleStore) SetNodeRecord(key string, value []byte) error {
 	if err := s.checkUsable(); err != nil {
 		return err
 	}
-	s.beginCommit()
-	_ = s.batch.Set(nodeRecordKey(key), value, nil) // fails only for indexed batches
+	if err := s.beginCommit(); err != nil {
+		return s.failPermanently(err)
+	}
+	if err := s.batch.Set(nodeRecordKey(key), value, nil); err != nil {
+		return s.failPermanently(err)
+	}
 	return s.commitBatch(true)
 }
 
@@ -371,7 +414,10 @@ func (s *PebbleStore) LastSyncedCommit() uint64 { return s.lastSyncedCommit.Load
 func (s *PebbleStore) PeerCommits() map[uint64]StoreCommitID { return maps.Clone(s.peerCommits) }
 
 func (s *PebbleStore) SetPeerCommits(commits map[uint64]StoreCommitID) error {
-	return writeCommitFile(s.peerCommitsFile, encodePeerCommits(commits))
+	if err := writeCommitFile(s.peerCommitsFile, encodePeerCommits(commits)); err != nil {
+		return s.failPermanently(err)
+	}
+	return nil
 }
 
 // Close releases the data directory. After a fatal error, Close returns that error, and

@@ -22,8 +22,12 @@ func TestTombstoneOfFormat4(t *testing.T) {
 		if wantsTombstone {
 			err = s.DropGroup(7)
 		} else {
-			s.beginCommit()
-			s.putRecord(groupRecordKey{Group: 7, Kind: kindTombstone}, encodeEntryID(last))
+			if err := s.beginCommit(); err != nil {
+				t.Fatal(err)
+			}
+			if err := s.putRecord(7, kindTombstone, encodeEntryID(last)); err != nil {
+				t.Fatal(err)
+			}
 			err = s.commitBatch(true)
 		}
 		if err := errors.Join(err, s.Close()); err != nil {
