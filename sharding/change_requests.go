@@ -56,16 +56,39 @@ func (c *Core) NewCancelChange(id string) (e *routing.LeaderRequest, answer func
 	return c.NewSystemRequest(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_CancelChange{CancelChange: &shardpb.CancelChange{Change: n}}})
 }
 
-// nameInAPI returns the name of a kind or a state of changes in the REST API, such as "add_groups" for
-// CHANGE_ADD_GROUPS.
-func nameInAPI(value fmt.Stringer) string {
-	return strings.ToLower(strings.TrimPrefix(value.String(), "CHANGE_"))
-}
+// changeKinds are the names of the kinds of changes in the REST API, and changeStates those of
+// their states.
+var (
+	changeKinds = map[shardpb.ChangeKind]api.ChangeKind{
+		shardpb.ChangeKind_CHANGE_ADD_GROUPS:   api.AddGroups,
+		shardpb.ChangeKind_CHANGE_REMOVE_GROUP: api.RemoveGroup,
+		shardpb.ChangeKind_CHANGE_RESET_GROUP:  api.ResetGroup,
+		shardpb.ChangeKind_CHANGE_ADD_NODE:     api.AddNode,
+		shardpb.ChangeKind_CHANGE_REMOVE_NODE:  api.RemoveNode,
+		shardpb.ChangeKind_CHANGE_DRAIN_NODE:   api.DrainNode,
+		shardpb.ChangeKind_CHANGE_UNDRAIN_NODE: api.UndrainNode,
+		shardpb.ChangeKind_CHANGE_SET_REPLICAS: api.SetReplicas,
+		shardpb.ChangeKind_CHANGE_SET_WEIGHT:   api.SetWeight,
+		shardpb.ChangeKind_CHANGE_REPAIR:       api.Repair,
+	}
+	changeStates = map[shardpb.ChangeState]api.ChangeState{
+		shardpb.ChangeState_CHANGE_QUEUED:    api.ChangeQueued,
+		shardpb.ChangeState_CHANGE_RUNNING:   api.ChangeRunning,
+		shardpb.ChangeState_CHANGE_DONE:      api.ChangeDone,
+		shardpb.ChangeState_CHANGE_FAILED:    api.ChangeFailed,
+		shardpb.ChangeState_CHANGE_CANCELLED: api.ChangeCancelled,
+	}
+)
 
 // changeFromRequest converts a change from the REST API for the system group's log.
 func changeFromRequest(req api.ChangeRequest) *shardpb.Change {
-	kind := shardpb.ChangeKind_value["CHANGE_"+strings.ToUpper(string(req.Kind))]
-	return &shardpb.Change{Kind: shardpb.ChangeKind(kind), Add: uint32(req.Add), Group: req.Group, Name: req.Node, Force: req.Force, Number: max(req.Replicas, req.Weight)}
+	c := &shardpb.Change{Add: uint32(req.Add), Group: req.Group, Name: req.Node, Force: req.Force, Number: max(req.Replicas, req.Weight)}
+	for kind, name := range changeKinds {
+		if name == req.Kind {
+			c.Kind = kind
+		}
+	}
+	return c
 }
 
 // formatChangeID returns the id of a change in the REST API, such as c12.
@@ -96,7 +119,7 @@ func (r *Router) queryChanges(ctx context.Context) (*shardpb.Changes, error) {
 
 func changeView(c *shardpb.Change) api.Change {
 	v := api.Change{
-		ID: formatChangeID(c.Id), Kind: api.ChangeKind(nameInAPI(c.Kind)), State: api.ChangeState(nameInAPI(c.State)), Add: int(c.Add), Group: c.Group, Node: c.Name,
+		ID: formatChangeID(c.Id), Kind: changeKinds[c.Kind], State: changeStates[c.State], Add: int(c.Add), Group: c.Group, Node: c.Name,
 		Progress:  api.Progress{Done: c.Done, Total: c.Total, Unit: api.NamespaceUnits},
 		Detail:    c.Detail,
 		StartedAt: timeFromMillis(c.StartedAt), FinishedAt: timeFromMillis(c.FinishedAt),
