@@ -16,7 +16,10 @@ import (
 
 // ChangeAccess implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []string, err error) {
-	t := r.Topology()
+	t, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
 	change := systemgroup.EncodeAccessChange(c)
 	var refusal error
 	if c.EndedToken != "" && t.AccessPolicy.FindToken(c.EndedToken) == nil {

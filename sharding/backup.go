@@ -69,6 +69,9 @@ type clusterBackup struct {
 // StartBackup implements the Service of the REST API. The groups keep their snapshots
 // until write returns, or for IdleBackupTimeout without it.
 func (r *Router) StartBackup(ctx context.Context) (write func(io.Writer) error, err error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
 	b := &clusterBackup{Router: r, ctx: ctx, backupNumber: newRandomNumber(r.core.RandomSource)}
 	until := r.core.Now() + takeSnapshotsTimeout
 	for {

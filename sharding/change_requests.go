@@ -57,7 +57,7 @@ func (c *Core) NewCancelChange(id string) (e *routing.LeaderRequest, answer func
 }
 
 // changeKinds are the names of the kinds of changes in the REST API, and changeStates those of
-// their states.
+// their states. They are spelled out, so that renaming a protobuf value cannot change a response.
 var (
 	changeKinds = map[shardpb.ChangeKind]api.ChangeKind{
 		shardpb.ChangeKind_CHANGE_ADD_GROUPS:   api.AddGroups,
@@ -167,6 +167,9 @@ func (r *Router) ReadChange(ctx context.Context, id string) (api.Change, error) 
 
 // CancelChange implements the Service of the REST API.
 func (r *Router) CancelChange(ctx context.Context, id string) (api.Change, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return api.Change{}, err
+	}
 	e, answer, err := r.core.NewCancelChange(id)
 	if _, err := finishRequest(ctx, r, e, answer, err); err != nil {
 		return api.Change{}, err
@@ -201,10 +204,13 @@ func moveViews(moves []*shardpb.Move) (views []api.Move) {
 
 // PlanChange implements the Service of the REST API.
 func (n *Node) PlanChange(ctx context.Context, req api.ChangeRequest) (api.Plan, error) {
+	t, err := n.awaitTopology(ctx)
+	if err != nil {
+		return api.Plan{}, err
+	}
 	if err := n.checkRemovalQuorum(req); err != nil {
 		return api.Plan{}, err
 	}
-	t := n.Topology()
 	up := n.connectedNodes()
 	replicas, shifts, err := systemgroup.PlanChange(t, changeFromRequest(req), func(node uint64) bool { return up[consensus.NodeID(node)] })
 	if err != nil {
@@ -285,7 +291,10 @@ const (
 // TransferLeadership implements the Service of the REST API. When the cluster has been
 // stable for a while, leaders are spread evenly again.
 func (r *Router) TransferLeadership(ctx context.Context, group uint64, node string) error {
-	t := r.Topology()
+	t, err := r.awaitTopology(ctx)
+	if err != nil {
+		return err
+	}
 	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == node })
 	if i < 0 {
 		return &api.NotFoundError{Reason: fmt.Sprintf("there is no node %q", node)}
@@ -320,6 +329,9 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 // QueueChange implements the Service of the REST API. It refuses to remove a node if a
 // group would be left without a majority of connected replicas, as seen from this node.
 func (n *Node) QueueChange(ctx context.Context, req api.ChangeRequest, key *leasepb.IdempotencyKey) (string, error) {
+	if _, err := n.awaitTopology(ctx); err != nil {
+		return "", err
+	}
 	if err := n.checkRemovalQuorum(req); err != nil {
 		return "", err
 	}

@@ -16,7 +16,10 @@ import (
 
 // ExecuteCommand implements the Service of the REST API.
 func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
-	topology := r.Topology()
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
 	if err := r.countTTL(ctx, newTTL(cmd)); err != nil {
 		return nil, err
 	}
@@ -77,7 +80,13 @@ func stands(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 // at the same time.
 func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
 	out := routing.NewKeepaliveResults(ids)
-	topology := r.Topology()
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		for i := range out {
+			out[i].Err = err
+		}
+		return out
+	}
 	batches := routing.SplitByGroup(topology.Ring, out)
 	if len(batches) == 0 {
 		return out
@@ -98,6 +107,9 @@ func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.Keepaliv
 
 // ChangeTTL implements the Service of the REST API.
 func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) error {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return err
+	}
 	v, err := r.readHomeLease(ctx, id)
 	if err != nil {
 		return err

@@ -18,6 +18,9 @@ import (
 // replica, or asks the leader of the group if there is none. When the namespace moves, it
 // continues with the feed of the new group, which does not have the earlier events.
 func (r *Router) WatchEvents(ctx context.Context, read api.EventsRead) (iter.Seq2[*leasepb.Event, bool], error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
 	if read.After == api.LastIndex {
 		now, err := r.eventsAfter(ctx, read.Namespace, read.After, 0)
 		if err != nil {

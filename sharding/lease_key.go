@@ -19,7 +19,10 @@ import (
 
 // RotateLeaseKey implements the Service of the REST API. It honors the access.IdempotencyKey of ctx.
 func (r *Router) RotateLeaseKey(ctx context.Context, grace time.Duration) (nodes []string, err error) {
-	t := r.Topology()
+	t, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
 	longest, err := r.longestTTL(ctx)
 	if err != nil {
 		return nil, err

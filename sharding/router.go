@@ -16,6 +16,7 @@ import (
 
 // Router sends the requests of this node's clients to the leaders of the groups. It repeats
 // a request whose answer was lost (R27). Its methods may be called from any goroutine.
+// Those with a context wait a while for the first topology of a node that has just started, and then fail.
 type Router struct {
 	core       *Core
 	stopping   chan struct{} // closed when waiting requests must end
@@ -54,6 +55,9 @@ func (r *Router) awaitTopology(ctx context.Context) (*routing.Topology, error) {
 // awaitNewestTopology returns a topology with all changes that were acknowledged before the call.
 // This node may have missed the last ones of the topology that it has adopted.
 func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
 	newest, err := r.queryChanges(ctx)
 	if err != nil {
 		return nil, err
@@ -90,12 +94,19 @@ func (r *Router) AccessChanged() <-chan struct{} {
 
 // LeaseKeys implements the Service of the REST API.
 func (r *Router) LeaseKeys(ctx context.Context) (*access.LeaseKeys, error) {
-	return r.Topology().LeaseKeys, nil
+	t, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return t.LeaseKeys, nil
 }
 
 // LocateNamespace implements the Service of the REST API.
 func (r *Router) LocateNamespace(ctx context.Context, namespace string) (api.NamespaceLocation, error) {
-	t := r.Topology()
+	t, err := r.awaitTopology(ctx)
+	if err != nil {
+		return api.NamespaceLocation{}, err
+	}
 	id := t.Ring.GroupForHash(lease.HashNamespace(namespace))
 	location := api.NamespaceLocation{Namespace: namespace, Group: uint64(id), Epoch: t.RingEpoch}
 	if g := r.core.FindGroup(id); g != nil {

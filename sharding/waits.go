@@ -26,6 +26,9 @@ const (
 
 // ListWaits implements the Service of the REST API.
 func (r *Router) ListWaits(ctx context.Context, limit int) (v api.Waits, more bool, err error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return v, false, err
+	}
 	var deadlocks *shardpb.Deadlocks
 	var systemErr error
 	var asking sync.WaitGroup
