@@ -15,7 +15,7 @@ type Cluster struct {
 	Groups  []Group `json:"groups"`
 	Epoch   uint64  `json:"epoch"` // the version of the hash ring
 	Moves   []Move  `json:"moves"`
-	// Insecure: the node that answered allows other machines to connect without encryption.
+	// Insecure: the node that answered accepts other machines without encryption or without access control.
 	Insecure bool `json:"insecure,omitzero"`
 }
 
