@@ -90,12 +90,13 @@ func (p *leaseProofs) replacementFor(secret string, id lease.ID) string {
 
 // leaseProver creates and verifies the proofs of one key.
 type leaseProver struct {
-	keyNumber string // "" for the first key
+	keyNumber string          // "" for the first key
+	leases    access.LeaseSet // if not empty, the key proves no others
 	macPool   sync.Pool
 }
 
 func newLeaseProver(key access.LeaseKey) *leaseProver {
-	p := new(leaseProver)
+	p := &leaseProver{leases: key.Leases}
 	if key.Number > 0 {
 		p.keyNumber = strconv.FormatUint(key.Number, 10)
 	}
@@ -127,6 +128,10 @@ func (p *leaseProver) verifyProof(id lease.ID, proof string) error {
 	var given, want [proofLength]byte
 	copy(given[:], proof)
 	if subtle.ConstantTimeCompare(given[:], p.appendProof(want[:0], id)) != 1 {
+		return errNoSuchLease
+	}
+	// Whoever has the backup has this key, and the ids of later leases are public.
+	if len(p.leases) > 0 && !p.leases.Contains(id) {
 		return errNoSuchLease
 	}
 	return nil

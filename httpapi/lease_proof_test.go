@@ -2,12 +2,14 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"lockd/internal/access"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 )
 
@@ -59,6 +61,24 @@ func TestClientsGetTheirNewSecretWhileTheOldOneIsAccepted(t *testing.T) {
 
 	keys = keysUpTo(12)
 	n.ask("POST", "/v1/leases/"+secrets[0]+"/keepalive", "").wantProblem(http.StatusNotFound, "lease_not_found")
+}
+
+func TestKeyFromABackupProvesOnlyRestoredLeases(t *testing.T) {
+	keys := keysUpTo(1000, 0)
+	for _, restored := range []lease.ID{{2}, {4}, {6}} {
+		keys.Old[0].Leases = append(keys.Old[0].Leases, restored[:]...)
+	}
+	earlier, current := newLeaseProofs(keysUpTo(0)), newLeaseProofs(keys)
+	for i, isRestored := range []bool{false, false, true, false, true, false, true, false} {
+		id := lease.ID{byte(i)}
+		_, err := current.verifySecret(earlier.leaseSecret(id))
+		if isRestored && err != nil || !isRestored && !errors.Is(err, lease.ErrLeaseNotFound) {
+			t.Errorf("lease %d with the old key: %v", i, err)
+		}
+		if _, err := current.verifySecret(current.leaseSecret(id)); err != nil {
+			t.Errorf("lease %d with the new key: %v", i, err)
+		}
+	}
 }
 
 // A client can wait for longer than the grace of the key that was the newest when it came.

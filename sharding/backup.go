@@ -35,8 +35,8 @@ const manifestName = "manifest.json"
 
 func groupEntryName(group uint64) string { return fmt.Sprintf("groups/%d", group) }
 
-// backupManifest is the system group's part of a backup. The restored cluster accepts the
-// proofs of leases with its keys for a while: with the archive, one can use every lease.
+// backupManifest is the system group's part of a backup. The restored cluster accepts its
+// keys for the restored leases: with the archive, one can use every lease in it.
 type backupManifest struct {
 	ArchiveFormat int       `json:"format"`
 	ClusterID     string    `json:"cluster"`
@@ -45,6 +45,8 @@ type backupManifest struct {
 	// SecretNumber is the number of that key, and OldSecrets has the others by number.
 	SecretNumber uint64            `json:"secret_number,omitempty"`
 	OldSecrets   map[uint64][]byte `json:"old_secrets,omitempty"`
+	// RestoredSecrets describes those of OldSecrets that the cluster has from an earlier backup.
+	RestoredSecrets map[uint64]restoredSecret `json:"restored_secrets,omitempty"`
 
 	Groups []uint64 `json:"groups"`
 	// Access has the tokens and rules, as an encoded shardpb.Access.

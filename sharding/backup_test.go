@@ -211,6 +211,9 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 		t.Errorf("the lease keys are %+v, %v", keys, err)
 	}
 	for id, locks := range kept {
+		if old := n.Topology().LeaseKeys.Old; len(old) != 1 || !old[0].Leases.Contains(id) {
+			t.Errorf("the old key does not prove lease %v", id)
+		}
 		if v, err := n.ReadLease(t.Context(), id); err != nil || v.ExpiresInMs < 50_000 {
 			t.Errorf("lease %v does not have its full TTL: %v, %v", id, v, err)
 		}

@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -81,11 +82,21 @@ func (r *Router) longestTTL(ctx context.Context) (longest *leasepb.LeaseView, er
 	}
 }
 
+// restoredSecret is what a backup has of an access.LeaseKey besides its number and its secret.
+type restoredSecret struct {
+	Leases     access.LeaseSet `json:"leases"`
+	HasNoGrace bool            `json:"no_grace,omitempty"`
+}
+
 func (m *backupManifest) setLeaseKeys(keys *access.LeaseKeys) {
 	m.Secret, m.SecretNumber = keys.Newest.Secret, keys.Newest.Number
 	m.OldSecrets = make(map[uint64][]byte)
+	m.RestoredSecrets = make(map[uint64]restoredSecret)
 	for _, k := range keys.Old {
 		m.OldSecrets[k.Number] = k.Secret
+		if len(k.Leases) > 0 {
+			m.RestoredSecrets[k.Number] = restoredSecret{Leases: k.Leases, HasNoGrace: k.HasNoGrace}
+		}
 	}
 }
 
@@ -94,14 +105,46 @@ func (m *backupManifest) setLeaseKeys(keys *access.LeaseKeys) {
 // to hear of them.
 const restoredKeyStep = 1000
 
-// restoreLeaseKeys makes the keys of a backup old ones of the restored cluster.
-func restoreLeaseKeys(r *systemgroup.RestoredCluster, m *backupManifest, grace time.Duration) {
-	add := func(number uint64, secret []byte) {
-		r.OldLeaseKeys = append(r.OldLeaseKeys, &shardpb.LeaseKey{Number: number, Secret: secret, GraceMs: grace.Milliseconds()})
+// interruptedGrace is the default for keys whose grace was running when the backup was taken.
+const interruptedGrace = time.Hour
+
+// restoreLeaseKeys makes the keys of a backup old ones of the restored cluster. Each key proves only the restored
+// leases that it proved before, and is left out if there are none. If grace is 0, the keys that had no end get none.
+// No grace is shorter than the longest TTL, so that each holder can learn its new secret.
+func restoreLeaseKeys(
+	r *systemgroup.RestoredCluster, m *backupManifest, leases access.LeaseSet, grace, longestTTL time.Duration,
+) {
+	add := func(number uint64, secret []byte, proven access.LeaseSet, hasNoGrace bool) {
+		if len(proven) == 0 {
+			return
+		}
+		key := &shardpb.LeaseKey{Number: number, Secret: secret, Leases: proven}
+		if grace != 0 || !hasNoGrace {
+			key.GraceMs = max(cmp.Or(grace, interruptedGrace), longestTTL, time.Millisecond).Milliseconds()
+		}
+		r.OldLeaseKeys = append(r.OldLeaseKeys, key)
 	}
 	for _, number := range slices.Sorted(maps.Keys(m.OldSecrets)) {
-		add(number, m.OldSecrets[number])
+		if earlier, isRestored := m.RestoredSecrets[number]; isRestored {
+			add(number, m.OldSecrets[number], leases.Intersect(earlier.Leases), earlier.HasNoGrace)
+		} else {
+			add(number, m.OldSecrets[number], leases, false)
+		}
 	}
-	add(m.SecretNumber, m.Secret)
+	add(m.SecretNumber, m.Secret, leases, true)
 	r.LeaseKey = m.SecretNumber + restoredKeyStep
+}
+
+// liveLeases returns the ids of all leases of a state.
+func liveLeases(all *lease.State) (ids access.LeaseSet) {
+	const pageSize = 1000
+	var after lease.ID
+	for more := true; more; {
+		var page []*leasepb.LeaseView
+		page, more = all.Leases("", after, pageSize)
+		for _, v := range page {
+			ids, after = append(ids, v.Lease...), lease.IDFromBytes(v.Lease)
+		}
+	}
+	return ids
 }

@@ -1,7 +1,9 @@
 package sharding
 
 import (
+	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,20 +18,53 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-func TestBackupHasAllLeaseKeys(t *testing.T) {
-	key := func(number uint64) access.LeaseKey {
-		return access.LeaseKey{Number: number, Secret: []byte{byte(number)}}
+func leaseSet(firstBytes ...byte) (set access.LeaseSet) {
+	for _, b := range firstBytes {
+		id := lease.ID{b}
+		set = append(set, id[:]...)
 	}
+	return set
+}
+
+func TestLeaseKeysAfterARestore(t *testing.T) {
+	var backup backupManifest
+	backup.setLeaseKeys(&access.LeaseKeys{
+		Newest: access.LeaseKey{Number: 4, Secret: []byte{4}},
+		Old: []access.LeaseKey{
+			{Number: 0, Secret: []byte{0}, Leases: leaseSet(1), HasNoGrace: true}, // its lease has ended
+			{Number: 1, Secret: []byte{1}, Leases: leaseSet(1, 2), HasNoGrace: true},
+			{Number: 2, Secret: []byte{2}, Leases: leaseSet(2, 3)}, // restored with a grace
+			{Number: 3, Secret: []byte{3}},                         // replaced by a rotation
+		},
+	})
+	encoded, err := json.Marshal(&backup)
 	var m backupManifest
-	m.setLeaseKeys(&access.LeaseKeys{Newest: key(2), Old: []access.LeaseKey{key(0), key(1)}})
-	var r systemgroup.RestoredCluster
-	restoreLeaseKeys(&r, &m, time.Minute)
-	var want []*shardpb.LeaseKey
-	for number := range uint64(3) {
-		want = append(want, &shardpb.LeaseKey{Number: number, Secret: key(number).Secret, GraceMs: time.Minute.Milliseconds()})
+	if err := errors.Join(err, json.Unmarshal(encoded, &m)); err != nil {
+		t.Fatal(err)
 	}
-	if r.LeaseKey <= 2 || !proto.Equal(&shardpb.SystemState{OldLeaseKeys: r.OldLeaseKeys}, &shardpb.SystemState{OldLeaseKeys: want}) {
-		t.Errorf("restored as %d, %v", r.LeaseKey, r.OldLeaseKeys)
+	leases := leaseSet(2, 3, 4)
+	const ttl = time.Minute
+	for grace, wantGraces := range map[time.Duration][4]time.Duration{
+		0:             {0, time.Hour, time.Hour, 0},
+		time.Second:   {ttl, ttl, ttl, ttl},
+		2 * time.Hour: {2 * time.Hour, 2 * time.Hour, 2 * time.Hour, 2 * time.Hour},
+	} {
+		var want []*shardpb.LeaseKey
+		for i, proven := range []access.LeaseSet{leaseSet(2), leaseSet(2, 3), leases, leases} {
+			want = append(want, &shardpb.LeaseKey{
+				Number: uint64(i + 1), Secret: []byte{byte(i + 1)}, Leases: proven, GraceMs: wantGraces[i].Milliseconds(),
+			})
+		}
+		var r systemgroup.RestoredCluster
+		restoreLeaseKeys(&r, &m, leases, grace, ttl)
+		isEqual := func(a, b *shardpb.LeaseKey) bool { return proto.Equal(a, b) }
+		if r.LeaseKey <= 4 || !slices.EqualFunc(r.OldLeaseKeys, want, isEqual) {
+			t.Errorf("with the grace %v, restored as %d, %v", grace, r.LeaseKey, r.OldLeaseKeys)
+		}
+	}
+	var empty systemgroup.RestoredCluster
+	if restoreLeaseKeys(&empty, &m, nil, 0, 0); len(empty.OldLeaseKeys) > 0 {
+		t.Errorf("without leases, the old keys are %v", empty.OldLeaseKeys)
 	}
 }
 

@@ -30,7 +30,8 @@ type RestoreSummary struct {
 	Leases  int
 	Locks   int            // held
 	Tokens  []access.Token // that the restored cluster accepts, also if they were revoked since
-	// LeaseKeyGrace is for how long the cluster will accept the lease keys of the backup.
+	// LeaseKeyGrace is for how long the cluster will accept the lease keys of the backup. 0 means for as long as
+	// the restored leases live.
 	LeaseKeyGrace time.Duration
 	// GrantPause is for how long the cluster will grant no lock.
 	GrantPause time.Duration
@@ -50,7 +51,8 @@ type RestoreOptions struct {
 	// longest TTL in use.
 	GrantPause time.Duration
 	// LeaseKeyGrace is for how long the earlier lease keys are accepted when the node is served, or
-	// the longest TTL if that is longer.
+	// the longest TTL if that is longer. With 0, the secret of a restored lease works while that lease lives, or
+	// until the grace of the next RotateLeaseKey is over. The earlier keys never prove other leases.
 	LeaseKeyGrace time.Duration
 	// KeepBackupLeases lets the leases of a backup be renewed and acquire despite a GrantPause. The holder of a
 	// lease that took a lock after the backup then never learns that the lock is gone.
@@ -102,10 +104,13 @@ func createRestored(ctx context.Context, store storage.Store, c systemgroup.Conf
 		GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond), Counter: all.Counter(),
 	}
 	got = RestoreSummary{
-		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, LeaseKeyGrace: max(o.LeaseKeyGrace, ttl), GrantPause: o.GrantPause,
+		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, GrantPause: o.GrantPause,
 		FencedLeases: countFencedLeases(all), Counter: all.Counter(),
 	}
-	restoreLeaseKeys(c.Restored, m, got.LeaseKeyGrace)
+	if o.LeaseKeyGrace != 0 {
+		got.LeaseKeyGrace = max(o.LeaseKeyGrace, ttl)
+	}
+	restoreLeaseKeys(c.Restored, m, liveLeases(all), o.LeaseKeyGrace, ttl)
 	if m.Access != nil {
 		c.Restored.Access = &shardpb.Access{}
 		if err := proto.Unmarshal(m.Access, c.Restored.Access); err != nil {

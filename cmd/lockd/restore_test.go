@@ -43,7 +43,7 @@ func TestBackupAndRestore(t *testing.T) {
 	data := filepath.Join(dir, "new")
 	restore := func(from string) int {
 		return command("restore", "--from", from, "--data-dir", data, "--closed-for=1s", "--keep-leases",
-			"--groups=2", "--heartbeat=20ms", "--election=100ms")
+			"--grace=1h", "--groups=2", "--heartbeat=20ms", "--election=100ms")
 	}
 	if status := restore(file); status != cli.ExitOK || !strings.Contains(stdout.String(), " 1 leases with 1 locks") || !strings.Contains(stdout.String(), "accepts the earlier one for 1h0m0s") || !strings.Contains(stdout.String(), "No lock is granted for the first 1s") {
 		t.Fatalf("restore: %d, %s%s", status, &stdout, &stderr)

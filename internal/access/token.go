@@ -109,6 +109,10 @@ func ParseInvitation(text string) (authority [sha256.Size]byte, err error) {
 type LeaseKey struct {
 	Number uint64 // 0 for the first key of a cluster; newer ones have greater numbers
 	Secret []byte
+	// Leases is set for a key from a backup, which proves only the leases that were restored with it.
+	Leases LeaseSet
+	// HasNoGrace is set for such a key until a rotation gives it an end.
+	HasNoGrace bool
 }
 
 // LeaseKeys are the keys that a cluster accepts. They are never changed in place.

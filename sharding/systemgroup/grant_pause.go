@@ -45,6 +45,9 @@ func (s *StateMachine) collectExpired(now time.Duration) (proposals []consensus.
 		s.countdowns[c], wake = end, consensus.EarlierTime(wake, end)
 	}
 	for _, k := range s.State.OldLeaseKeys {
+		if hasNoGrace(k) {
+			continue
+		}
 		measure(countdown{true, k.Number, k.GraceMs}, k.GraceMs, &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ForgetLeaseKey{ForgetLeaseKey: &shardpb.ForgetLeaseKey{Number: k.Number}}})
 	}
 	for _, p := range s.State.GrantPauses {

@@ -14,7 +14,7 @@ import (
 // leaseKeyBytes is the length of a key for the proofs of leases.
 const leaseKeyBytes = 32
 
-// maxOldLeaseKeys is how many old keys are accepted at the same time.
+// maxOldLeaseKeys is how many old keys can be in their grace before a rotation is refused.
 const maxOldLeaseKeys = 10
 
 // NewLeaseKey returns a new secret for the proofs of leases.
@@ -24,17 +24,28 @@ func NewLeaseKey(random io.Reader) []byte {
 	return key
 }
 
+// hasNoGrace reports whether a key is accepted without a time limit. Such a key is from a backup, and is useless once
+// the restored leases have ended. No state before format 6 has one.
+func hasNoGrace(k *shardpb.LeaseKey) bool { return len(k.Leases) > 0 && k.GraceMs == 0 }
+
 // rotateLeaseKey makes a new key prove all new secrets. The old one is accepted until
-// forgetLeaseKey.
+// forgetLeaseKey. Keys from a backup that had no end get the same grace.
 func (s *StateMachine) rotateLeaseKey(index uint64, c *shardpb.RotateLeaseKey) *shardpb.SystemApplied {
+	// Only a rotation ends the other keys, so they must not prevent one.
+	inGrace := len(slices.DeleteFunc(slices.Clone(s.State.OldLeaseKeys), hasNoGrace))
 	switch {
 	case c.Number == s.State.LeaseKey && bytes.Equal(c.Secret, s.State.Secret):
 		s.extendLeaseKey(c.Number-1, c.GraceMs) // or a repeat
 	case c.Number != s.State.LeaseKey+1:
 		return refusedResult(api.ChangeConflict, "somebody else has changed the lease key at the same time")
-	case len(s.State.OldLeaseKeys) >= maxOldLeaseKeys:
-		return refusedResult(routing.RefusalQuotaExceeded, "%d old lease keys are still accepted", len(s.State.OldLeaseKeys))
+	case inGrace >= maxOldLeaseKeys:
+		return refusedResult(routing.RefusalQuotaExceeded, "%d old lease keys are still accepted", inGrace)
 	default:
+		for _, k := range s.State.OldLeaseKeys {
+			if hasNoGrace(k) {
+				edited(&s.State.OldLeaseKeys, k).GraceMs = c.GraceMs
+			}
+		}
 		s.State.OldLeaseKeys = append(slices.Clone(s.State.OldLeaseKeys), &shardpb.LeaseKey{Number: s.State.LeaseKey, Secret: s.State.Secret, GraceMs: c.GraceMs})
 		s.State.LeaseKey, s.State.Secret = c.Number, c.Secret
 	}
@@ -57,7 +68,9 @@ func (s *StateMachine) forgetLeaseKey(c *shardpb.ForgetLeaseKey) *shardpb.System
 func leaseKeys(s *shardpb.SystemState) *access.LeaseKeys {
 	keys := &access.LeaseKeys{Newest: access.LeaseKey{Number: s.LeaseKey, Secret: s.Secret}}
 	for _, k := range s.OldLeaseKeys {
-		keys.Old = append(keys.Old, access.LeaseKey{Number: k.Number, Secret: k.Secret})
+		keys.Old = append(keys.Old, access.LeaseKey{
+			Number: k.Number, Secret: k.Secret, Leases: k.Leases, HasNoGrace: hasNoGrace(k),
+		})
 	}
 	return keys
 }

@@ -83,3 +83,32 @@ func TestOldLeaseKeyIsForgottenAfterItsGrace(t *testing.T) {
 		t.Errorf("the snapshot has the old key: %v", err)
 	}
 }
+
+func TestKeysFromBackupsLastUntilARotation(t *testing.T) {
+	s, a, _ := founded(t)
+	const restores = maxOldLeaseKeys + 1
+	for number := range uint64(restores) {
+		key := &shardpb.LeaseKey{Number: number, Secret: testLeaseKey(1), Leases: make([]byte, 20)}
+		s.State.OldLeaseKeys = append(s.State.OldLeaseKeys, key)
+	}
+	s.State.LeaseKey = restores
+	passTime := func(from, to time.Duration) {
+		for _, now := range []time.Duration{from, to} {
+			proposals, _ := s.collectExpired(now)
+			for _, p := range proposals {
+				applyAll(s, p.Data)
+			}
+		}
+	}
+	const later = 1000 * time.Hour
+	passTime(0, later)
+	applyAll(s, rotatingLeaseKey(restores+1, 2))
+	passTime(later, later+59*time.Second)
+	if old := a.Current().LeaseKeys.Old; len(old) != restores+1 || len(old[0].Leases) == 0 || old[0].HasNoGrace {
+		t.Fatalf("during the grace, the old keys are %+v", old)
+	}
+	passTime(later+59*time.Second, later+time.Minute)
+	if old := a.Current().LeaseKeys.Old; len(old) != 0 {
+		t.Errorf("after the grace, the old keys are %+v", old)
+	}
+}
