@@ -25,7 +25,10 @@ import (
 
 // ReadLock implements the Service of the REST API.
 func (r *Router) ReadLock(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
-	topology := r.Topology()
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
 	id := topology.Ring.GroupForHash(lease.HashNamespace(read.Namespace))
 	if g, ok := r.core.FindGroup(id).(*consensus.Group); ok && read.Stale {
 		view, staleFor, err := readStaleLock(ctx, g, read)
@@ -90,7 +93,10 @@ func awaitAnswer[T proto.Message](ctx context.Context, r *Router, e *routing.Lea
 
 // ReadLease implements the Service of the REST API.
 func (r *Router) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error) {
-	topology := r.Topology()
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, err
+	}
 	v, err := r.readHomeLease(ctx, id)
 	if err != nil {
 		return nil, err
@@ -184,6 +190,9 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 
 // ListLocks implements the Service of the REST API.
 func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*leasepb.LockView, next string, err error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, "", err
+	}
 	got, err := queryNamespace[*shardpb.Page](ctx, r, page.Namespace, &shardpb.LocksQuery{
 		Namespace: page.Namespace, Prefix: page.Prefix, After: page.After, HeldOnly: page.HeldOnly, Limit: int64(page.Limit),
 	})
@@ -199,7 +208,10 @@ func (r *Router) ListLocks(ctx context.Context, page api.LocksPage) (locks []*le
 // ListLeases implements the Service of the REST API. Without a namespace, it merges the
 // pages of all groups.
 func (r *Router) ListLeases(ctx context.Context, namespace, after string, limit int) (leases []*leasepb.LeaseView, next string, err error) {
-	topology := r.Topology()
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return nil, "", err
+	}
 	q := &shardpb.LeasesQuery{Namespace: namespace, Limit: int64(limit)}
 	if after != "" {
 		id, err := lease.ParseID(after)
@@ -305,5 +317,8 @@ func (r *Router) runNamespaceScans(ctx context.Context, query proto.Message) []*
 }
 
 func scanAllGroups[T proto.Message](ctx context.Context, r *Router, query proto.Message) ([]T, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
 	return routing.ScanAnswers[T](r.runNamespaceScans(ctx, query))
 }
