@@ -91,6 +91,8 @@ func TestGoodHistories(t *testing.T) {
 		"a grant whose answer was lost is taken back, and made once more": {
 			on(0, 60, Operation{Kind: KindAcquire, Outcome: OutcomeGranted, Owner: "a", Lease: "a", Token: 2}),
 			event(20, EventAcquired, "a", 1), event(30, EventReleased, "a", 1)},
+		"an update of a holder does not end its grant": {
+			got(0, 10, "a", 1), event(20, "updated", "a", 1), read(30, 40, 1, held("a", 1))},
 		"the same, after a request for more permits with an unknown outcome": {
 			in(got(0, 5, "b", 1), ModePermit, 2, 3), in(on(6, 8, Operation{Kind: KindAcquire, Outcome: OutcomeUnknown, Owner: "a0", Lease: "a"}), ModePermit, 2, 3),
 			in(on(10, 60, Operation{Kind: KindAcquire, Outcome: OutcomeGranted, Owner: "a", Lease: "a", Token: 3}), ModePermit, 1, 3),

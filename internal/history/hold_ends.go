@@ -16,7 +16,8 @@ func (f *lockHistory) findHoldEnd(g *knownGrant) error {
 	var done, may []Operation
 	seen := holdEnd{latestAt: NeverReturned}
 	for _, op := range f.lockOperations {
-		if op.Kind == KindEvent && op.Token == g.token && op.EventType != EventAcquired && op.ReturnedAt < seen.latestAt {
+		endsHold := op.EventType == EventReleased || op.EventType == EventExpired || op.EventType == EventForced
+		if op.Kind == KindEvent && op.Token == g.token && endsHold && op.ReturnedAt < seen.latestAt {
 			seen = holdEnd{latestAt: op.ReturnedAt, explainedBy: []Operation{op}}
 		}
 		switch f.endsHold(&op, g) {
