@@ -1291,6 +1291,7 @@ components:
       description: |
         `forbidden`: the caller has no rule for it, and `needs` names the narrowest one that it needs. Or a browser sent this for
         a page of another origin, or `Host` is no name of this node; `detail` says how to allow it.
+        Or a listener without encryption does not serve this request to the client's address.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Plan:
       description: "With `dry_run`: what would move."
@@ -1823,7 +1824,7 @@ components:
               weight: {type: integer, minimum: 0, description: "Its share of the ring, compared with the others'; 0 of the system's group."}
         epoch: {type: integer, minimum: 0, description: The version of the ring.}
         moves: {type: array, items: {$ref: "#/components/schemas/Move"}, description: "Moves of namespaces under way, as this node knows."}
-        insecure: {type: boolean, description: "Whether the node that answers lets other machines connect without encryption (--insecure). Missing if not."}
+        insecure: {type: boolean, description: "Whether the node that answers accepts other machines without encryption or without access control. Missing if not."}
     Progress:
       type: object
       required: [done, total, unit]
