@@ -47,7 +47,7 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&r.KeepLeases, "keep-leases", false, "let clients continue with their leases after a backup with "+
 		"--closed-for, or if the last entries of a --"+fromDataDirFlag+" may be missing; a holder then does not "+
 		"notice that its last locks are gone")
-	f.DurationVar(&r.LeaseKeyGrace, "grace", time.Hour, "`time` for which clients may go on with the leases that they had, once the cluster is served; at least the longest TTL of them")
+	bindGraceFlag(f, &r.LeaseKeyGrace)
 	f.Func(lastTokenFlag, "the greatest fencing `token` that any client has seen; needed only if this clock is wrong, "+
 		"or that of an earlier restore or reset was", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
@@ -98,7 +98,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	for _, t := range restored.Tokens {
 		fmt.Fprintf(stdout, "The token %s of %s is valid again, also if it was revoked since. Revoke it with: lockd access revoke %s\n", t.ID, t.Name, t.ID)
 	}
-	fmt.Fprintf(stdout, "The cluster has a new lease key, and accepts the earlier one for %v.\n", restored.LeaseKeyGrace)
+	printLeaseKeyRules(stdout, restored)
 	secure := ""
 	if len(restored.Tokens) > 0 {
 		secure = "--secure "
