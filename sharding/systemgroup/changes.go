@@ -71,7 +71,7 @@ func refusedResult(why api.RefusalCode, format string, args ...any) *shardpb.Sys
 // existing change.
 func (s *StateMachine) queueChange(index uint64, c *shardpb.Change, at int64) *shardpb.SystemApplied {
 	if o := find(s.State.Changes, func(o *shardpb.Change) bool { return string(o.Nonce) == string(c.GetNonce()) }); o != nil {
-		if string(o.Body) != string(c.GetBody()) {
+		if string(o.Body) != string(c.GetBody()) && !s.isRetryWithAnotherHash(o, c) {
 			return refusedResult(routing.RefusalKeyMismatch, "the key was used for another change")
 		}
 		return &shardpb.SystemApplied{Change: o.Id}

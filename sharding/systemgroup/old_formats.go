@@ -54,3 +54,16 @@ func (s *StateMachine) raiseOldNodes(now time.Duration) (proposals []consensus.P
 	}
 	return proposals, s.raiseRetryAt
 }
+
+// comparedChangesFormat is the first format in which a retry is also recognized by the fields of its change.
+const comparedChangesFormat = 6
+
+// isRetryWithAnotherHash reports whether retry requests the same as the stored change with its nonce, although their
+// bodies have different hashes. Format 2 hashed fewer fields of a request, and had no resets of groups.
+func (s *StateMachine) isRetryWithAnotherHash(stored, retry *shardpb.Change) bool {
+	if s.State.Format < comparedChangesFormat || stored.Kind == shardpb.ChangeKind_CHANGE_RESET_GROUP {
+		return false
+	}
+	return stored.Kind == retry.Kind && stored.Add == retry.Add && stored.Group == retry.Group &&
+		stored.Name == retry.Name && stored.Force == retry.Force && stored.Number == retry.Number
+}
