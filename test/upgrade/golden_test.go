@@ -1,0 +1,63 @@
+package upgrade
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"lockd/lease"
+)
+
+// goldenChecksums has the first half of the SHA-256 of each golden file of a released format. A release adds lines.
+// None is ever changed or removed: a file that today's code has written proves nothing about old data.
+var goldenChecksums = map[string]string{
+	"lease/testdata/formats/1.log":                     "666526c5ec7e7c5eca3ed5b0ee0d3540",
+	"lease/testdata/formats/1.snapshot":                "9d703e98ef14946ed0fa59bc7e8d1931",
+	"lease/testdata/formats/2.log":                     "782b8a0bedf9c04d57f5f603defe9459",
+	"lease/testdata/formats/2.snapshot":                "94be128b02fc78ae3fe48deea1f24d70",
+	"lease/testdata/formats/3.log":                     "a84ffe409794dea551eea7fec4bb8ab7",
+	"lease/testdata/formats/3.snapshot":                "584c7c5904434b06376bd9b561b87e62",
+	"lease/testdata/formats/4.log":                     "41555fa8b2096eed51093b9d7af9e0f1",
+	"lease/testdata/formats/4.snapshot":                "60ba6d1ede9372f67df8e020a79cffd7",
+	"lease/testdata/formats/5.log":                     "fec5de39fbe1926106de26414902f68a",
+	"lease/testdata/formats/5.snapshot":                "ab783bc022db10e8fd89c8d551b918b0",
+	"sharding/systemgroup/testdata/formats/1.log":      "e96a2f3f3b91c8428d576efc4a092d0c",
+	"sharding/systemgroup/testdata/formats/1.snapshot": "450d623524daea62500f3d87ce48f4a8",
+	"sharding/systemgroup/testdata/formats/2.log":      "3f624d9f99dcbb553ba9d9a6e9fd6019",
+	"sharding/systemgroup/testdata/formats/2.snapshot": "be2234cf371b00ea127ca027d698ceed",
+	"sharding/systemgroup/testdata/formats/3.log":      "18e05cb150d8414df289889ef74a41e9",
+	"sharding/systemgroup/testdata/formats/3.snapshot": "704d9e0232c3201fb13b03f7fd73ad30",
+	"sharding/systemgroup/testdata/formats/4.log":      "427d47518913f5235c5034c731cddc34",
+	"sharding/systemgroup/testdata/formats/4.snapshot": "8a8dd77944b9f4c47dd36e73b47a30c2",
+	"sharding/systemgroup/testdata/formats/5.log":      "3f0a2c47fa6618197d1136b12677c478",
+	"sharding/systemgroup/testdata/formats/5.snapshot": "cc8d70e79a69ddaef6e63a262b033bbd",
+}
+
+func TestGoldenFilesAreUnchanged(t *testing.T) {
+	for path, want := range goldenChecksums {
+		content, err := os.ReadFile(filepath.Join("..", "..", path))
+		if err != nil {
+			t.Errorf("%v: restore the file from the history of the repository", err)
+			continue
+		}
+		sum := sha256.Sum256(content)
+		if got := fmt.Sprintf("%x", sum[:16]); got != want {
+			t.Errorf("%s has checksum %s, want %s: restore the file, and fix the code that reads it", path, got, want)
+		}
+	}
+}
+
+// Only the newest format may be unreleased.
+func TestEarlierFormatsHaveChecksums(t *testing.T) {
+	for format := 1; format < lease.Format; format++ {
+		for _, dir := range []string{"lease", "sharding/systemgroup"} {
+			for _, kind := range []string{"log", "snapshot"} {
+				if path := fmt.Sprintf("%s/testdata/formats/%d.%s", dir, format, kind); goldenChecksums[path] == "" {
+					t.Errorf("goldenChecksums lacks %s", path)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,171 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"lockd/client"
+	"lockd/internal/proc"
+	"lockd/lease"
+)
+
+// A cluster of a recent release is upgraded node by node, under load. No lock may have two holders, tokens must
+// grow, and all grants must stay, with either version as the leader. In between, nodes of both versions must serve
+// requests, grant multi-locks and move namespaces and replicas together.
+func TestRollingUpgrade(t *testing.T) {
+	t.Parallel()
+	for _, v := range rollingVersions {
+		t.Run(v.name, func(t *testing.T) {
+			t.Parallel()
+			testRollingUpgrade(t, v)
+		})
+	}
+}
+
+func testRollingUpgrade(t *testing.T, v version) {
+	old, current := proc.BuildCommit(t, v.commit), proc.BuildBinary(t)
+	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
+	c.start(old, c.Nodes...)
+	c.awaitFormat(v.format)
+	w := writer{c, h, "old-"}
+	w.writeModes()
+	w.writeWideLease()
+	w.writeSuccessions()
+	want := h.acknowledged(c)
+
+	l := startLoad(c)
+	c.restart(current, c.Nodes[0])
+	c.restart(old, c.Nodes[0]) // a downgrade must work
+	for i, n := range c.Nodes {
+		c.restart(current, n)
+		c.awaitRegistration(n)
+		h.requireState(c, want)
+		w.acquireAll(w.newLease("ns0", object{}), multiLock(namespaces, "kept-"+n.Name))
+		want = h.acknowledged(c)
+		for _, namespace := range namespaces {
+			path := lockPath(namespace, "kept-"+n.Name)
+			if !strings.Contains(want[path], fmt.Sprintf(" token=%d ", h.lastTokens[path])) {
+				t.Errorf("%s was granted with token %d, but is %s", path, h.lastTokens[path], want[path])
+			}
+		}
+		if i < 2 {
+			if format := c.format(n); format != v.format {
+				t.Errorf("format %d with nodes of %s, which have format %d", format, v.name, v.format)
+			}
+			// First the new version carries out the change with nodes of the old one, then the reverse.
+			driver := post("/v1/cluster/groups/0/leader", object{"node": c.Nodes[2*i].Name})
+			proc.Eventually(t, patience, "the system group has another leader", func() bool {
+				return c.send(driver).StatusCode == 200
+			})
+			c.change(post("/v1/cluster/groups", object{"add": 1}))
+		}
+		for _, replicas := range []int{1, 3} { // nodes of either version lose replicas and get new ones (R21)
+			c.change(client.Request{Method: "PUT", Path: "/v1/cluster/replicas", Body: object{"replicas": replicas}})
+		}
+		l.awaitProgress()
+	}
+	l.stop()
+	c.awaitFormat(lease.Format)
+	h.requireWhole(c, want)
+}
+
+// awaitRegistration waits until the cluster lists a node with the version that the node runs.
+func (c *cluster) awaitRegistration(n *proc.Node) {
+	c.t.Helper()
+	proc.Eventually(c.t, patience, "the cluster knows the version of "+n.Name, func() bool {
+		status := c.sendTo(n, get("/v1/cluster"))
+		return slices.ContainsFunc(objects(status.Body["nodes"]), func(listed object) bool {
+			return listed["name"] == n.Name && listed["version"] == status.StringField("version")
+		})
+	})
+}
+
+// load has clients that acquire and release locks at random nodes, and check that no other client has the same lock.
+type load struct {
+	t     *testing.T
+	urls  []string
+	locks [24]loadLock // each in a namespace of its own
+	pairs atomic.Int64 // acquires with their releases
+	stop  func()       // returns when the clients have finished
+}
+
+type loadLock struct {
+	holders   atomic.Int32
+	lastToken atomic.Int64
+}
+
+func startLoad(c *cluster) *load {
+	l := &load{t: c.t, urls: c.NodeURLs()}
+	ctx, cancel := context.WithCancel(context.Background())
+	var clients sync.WaitGroup
+	for seed := range uint64(6) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		clients.Go(func() {
+			for ctx.Err() == nil && !l.t.Failed() {
+				l.acquireAndRelease(random)
+				time.Sleep(20 * time.Millisecond) // leaves the processors to the nodes of other tests
+			}
+		})
+	}
+	l.stop = func() {
+		cancel()
+		clients.Wait()
+	}
+	c.t.Cleanup(l.stop)
+	return l
+}
+
+func (l *load) acquireAndRelease(random *rand.Rand) {
+	i := random.IntN(len(l.locks))
+	path, lock := lockPath(fmt.Sprint("load-", i), "x"), &l.locks[i]
+	grant, _ := l.send(random, post(path+"/acquire", object{"ttl": "10m", "wait": "1m"}))
+	if grant.StatusCode != 200 {
+		l.t.Errorf("%s: acquire: %+v", path, grant)
+		return
+	}
+	if lock.holders.Add(1) != 1 {
+		l.t.Errorf("%s has two holders", path)
+	}
+	token := grant.NumberField("token")
+	if last := lock.lastToken.Swap(token); token <= last {
+		l.t.Errorf("%s: token %d after %d", path, token, last)
+	}
+	time.Sleep(time.Millisecond) // gives a second holder the time to show
+	lock.holders.Add(-1)
+	release := post(path+"/release", object{"lease": grant.StringField("lease"), "token": token})
+	response, wasRetried := l.send(random, release)
+	if isReleased := response.StatusCode == 200 || wasRetried && response.StatusCode == 404; !isReleased {
+		l.t.Errorf("%s: release of token %d: %+v", path, token, response)
+	}
+	l.pairs.Add(1)
+}
+
+// send sends a request to random nodes with the same key, until the response allows no retry.
+func (l *load) send(random *rand.Rand, r client.Request) (response proc.Response, wasRetried bool) {
+	r.IdempotencyKey = fmt.Sprint("load-", random.Uint64())
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	for ; ; wasRetried = true {
+		response = proc.SendAs(ctx, "", l.urls[random.IntN(len(l.urls))], r)
+		mayRetry := response.Err != nil || response.StatusCode == 503 || response.StatusCode == 504
+		if !mayRetry || ctx.Err() != nil {
+			return response, wasRetried
+		}
+		time.Sleep(20 * time.Millisecond) // similar to Retry-After
+	}
+}
+
+func (l *load) awaitProgress() {
+	l.t.Helper()
+	goal := l.pairs.Load() + 2*int64(len(l.locks))
+	proc.Eventually(l.t, patience, "clients continue", func() bool { return l.pairs.Load() > goal })
+}
