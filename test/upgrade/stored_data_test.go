@@ -100,15 +100,14 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 	h.requireWhole(c, want)
 }
 
-// The log of a cluster that went through several releases has entries of each. Every node is replaced as soon as
-// the one before it is ready, so the snapshots that would hide the older entries may be missing.
+// The log of a cluster that went through several releases has entries of each. One node is killed as soon as
+// v0.2.0 has raised the format, so it may lack the snapshots that would hide the entries of v0.1.0.
 func TestUpgradeThroughReleases(t *testing.T) {
 	t.Parallel()
 	first, second := proc.BuildCommit(t, v010.commit), proc.BuildCommit(t, v020.commit)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	c.start(first, c.Nodes...)
 	h.write(c, "first-")
-	// A node that is down while v0.2.0 raises the format of the groups never takes such a snapshot.
 	for _, n := range c.Nodes {
 		c.restart(second, n)
 	}
