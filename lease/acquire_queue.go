@@ -351,7 +351,8 @@ func (s *State) canGrantLockTo(r *queuedRequest, w *requestedLock) bool {
 func (s *State) grantQueuedRequest(r *queuedRequest) {
 	l := s.mustMutableLease(r.lease)
 	for _, w := range r.requestedLocks {
-		if w.needsGrant && w.mode == modePermit { // a resize since the request stays in force
+		// A resize since the request stays in force.
+		if w.needsGrant && w.mode == modePermit && !s.followsOldRule(oldLostResize) {
 			k := s.mutableLock(w.lock)
 			k.countPermitEntry(w.mode, w.permitLimit)
 			defer k.uncountPermitEntry(w.mode)

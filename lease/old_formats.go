@@ -66,6 +66,9 @@ const (
 	// oldRepeatBesideTransaction: a retry for locks that the lease holds is granted immediately, even while its
 	// first attempt waits in a transaction.
 	oldRepeatBesideTransaction oldRule = 3
+	// oldLostResize: when the only request or intent of a lock becomes its holder, the lock returns to the limit of
+	// that request, even if it was resized since.
+	oldLostResize oldRule = 3
 	// oldNoIdleLeases: a remote lease ends with its last lock.
 	oldNoIdleLeases oldRule = 3
 )

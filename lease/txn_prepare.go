@@ -92,7 +92,11 @@ func (s *State) resolveIntent(le *lease, x *intent, granted bool, to trackedAtte
 		}
 		return p
 	}
-	defer l.uncountPermitEntry(x.mode) // last: a holder keeps the lock's limit
+	if s.followsOldRule(oldLostResize) {
+		l.uncountPermitEntry(x.mode)
+	} else {
+		defer l.uncountPermitEntry(x.mode) // last: a holder keeps the lock's limit
+	}
 	if !granted {
 		if x.wasQueued {
 			gone := x.lockEntry
