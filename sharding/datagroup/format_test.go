@@ -64,3 +64,19 @@ func TestNewGroupWaitsForATopologyThatHasIt(t *testing.T) {
 		}
 	}
 }
+
+// The leader never serves by the rules of a format that this version only replays.
+func TestGroupLeavesAnOldFormatBeforeTheCluster(t *testing.T) {
+	r := newRig(t)
+	topology := *r.s.requests.Topology()
+	topology.ClusterFormat = 1
+	r.s.requests.AdoptedTopology.Publish(&topology)
+	r.s.State = lease.New()
+	r.s.State.Apply(1, 1, &leasepb.Command{Op: &leasepb.Command_ClaimInitialRanges{
+		ClaimInitialRanges: &leasepb.ClaimInitialRanges{Ranges: r.s.initialRanges},
+	}})
+	r.elect()
+	if r.pass(wakeGranularity); r.s.State.Format() != lease.OldestFormat {
+		t.Errorf("the group has format %d, want %d", r.s.State.Format(), lease.OldestFormat)
+	}
+}

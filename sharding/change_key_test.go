@@ -1,0 +1,37 @@
+package sharding
+
+import (
+	"testing"
+
+	"lockd/api"
+	"lockd/lease/leasepb"
+)
+
+// A retry finds its change under the hashes that any release has stored.
+func TestRetriedChangeIsFoundAfterAnUpgrade(t *testing.T) {
+	n := startNodes(t, 1)[0]
+	queue := func(key *leasepb.IdempotencyKey) (string, error) {
+		return n.QueueChange(t.Context(), api.ChangeRequest{Kind: api.AddGroups, Add: 1}, key)
+	}
+	for name, stored := range map[string]struct{ hash, body string }{
+		"format 1": {"spelled", "spelled body"},
+		"format 4": {"spelled", "canonical body"},
+		"format 5": {"canonical", "canonical body"},
+	} {
+		first, err := queue(&leasepb.IdempotencyKey{Hash: []byte(name + stored.hash), BodyHash: []byte(stored.body)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := &leasepb.IdempotencyKey{
+			Hash: []byte(name + "spelled"), BodyHash: []byte("spelled body"),
+			CanonicalHash: []byte(name + "canonical"), CanonicalBodyHash: []byte("canonical body"),
+		}
+		if retried, err := queue(key); err != nil || retried != first {
+			t.Errorf("%s: the retry of %s got %q, %v", name, first, retried, err)
+		}
+		key.BodyHash, key.CanonicalBodyHash = []byte("other"), []byte("other")
+		if id, err := queue(key); err == nil {
+			t.Errorf("%s: another request under the same key got %s", name, id)
+		}
+	}
+}
