@@ -4,7 +4,7 @@ TAGS := docker,promtool,chaos,curl,upgrade,browser,systemd
 # How long "make sim" tries new seeds, and "make lifetime" new faults.
 FOR := 1m
 
-.PHONY: run test lint lint-lifetime sim lifetime ci
+.PHONY: run test lint lint-lifetime lint-compat sim lifetime ci
 
 run:
 	go run ./cmd/lockd
@@ -26,6 +26,11 @@ lint-lifetime:
 	/usr/bin/flake8 --max-line-length 120 test/lifetime/driver.py
 	MYPYPATH=client/python /usr/bin/mypy --strict --allow-untyped-calls --follow-imports silent \
 		--cache-dir /dev/null test/lifetime/driver.py
+
+lint-compat:
+	go mod tidy -C test/compat -diff
+	go vet -C test/compat -tags upgrade ./...
+	staticcheck=$$(go tool -n staticcheck) && cd test/compat && "$$staticcheck" -tags upgrade ./...
 
 sim:
 	go test ./internal/sim -run TestSeeds -sim.seed 0 -sim.for $(FOR) -v -count=1 -timeout 0

@@ -65,7 +65,8 @@ func (r recording) replay(t *testing.T) error {
 
 // TestRecordedLogs compares the state after every entry, so it also notices a difference that later entries hide.
 func TestRecordedLogs(t *testing.T) {
-	for format := firstFormat; format < Format; format++ {
+	const lastRecordedFormat = 5
+	for format := firstFormat; format <= lastRecordedFormat; format++ {
 		for i, r := range readRecordings(t, fmt.Sprintf("testdata/formats/%d.recordings.json.gz", format)) {
 			if err := r.replay(t); err != nil {
 				t.Errorf("format %d, recording %d: %v", format, i, err)
