@@ -16,6 +16,24 @@ var exceptions = []exception{
 		reason:      "Without a namespace, v0.1.0 listed the leases of the namespace default. Later releases list all.",
 	},
 	{
+		subject: "locks", releases: []string{"v0.1.0"},
+		differences: []string{`new-owner .owner: "one" -> "two"`, `new-metadata .owner: "one" -> "two"`},
+		reason:      "Wrong result: v0.1.0 accepted a holder's new owner, and dropped it.",
+	},
+	{
+		subject: "locks", releases: []string{"v0.1.0", "v0.2.0", "4852690"},
+		differences: []string{
+			`published .holders.0.owner: "one" -> "two"`,
+			`timeout .holders.0.owner: "one" -> "two"`,
+		},
+		reason: "Wrong result: these releases dropped or refused a holder's new owner. It is stored now.",
+	},
+	{
+		subject: "flags", releases: []string{"v0.2.0", "4852690"},
+		differences: []string{"lockd restore --grace default: 1h0m0s -> removed"},
+		reason:      "Wrong result: the default ended the secrets of restored leases, which v0.1.0 kept working.",
+	},
+	{
 		subject: "access", releases: []string{"v0.2.0"},
 		differences: []string{`bad-rule .field: "rules[0]" -> "rules"`},
 		reason:      "The releases contradict each other, and the later one counts.",

@@ -104,6 +104,8 @@ var volatile = regexp.MustCompile(`(` + strings.Join([]string{
 	`\.(detail|title|message)`,
 	// Times and measurements.
 	`\.(\w+_ms|(\w+_)?at|time|(\w+_)?seconds|per_second|bytes|applied|term|operations\.\d+\.count)`,
+	// A count that lags behind the changes of a group.
+	`\.groups\.\d+\.namespaces`,
 	// Random or opaque values. The scripts check most of them by using them in later steps.
 	`\.(lease|id|request_id|change|next|(\w+_)?tokens?|(\w+_)?index|invitation|authorities)`,
 	// In audit lines: the client's port, and the id of an access token.
