@@ -33,7 +33,7 @@ lint-compat:
 	staticcheck=$$(go tool -n staticcheck) && cd test/compat && "$$staticcheck" -tags upgrade ./...
 
 sim:
-	go test ./internal/sim -run TestSeeds -sim.seed 0 -sim.for $(FOR) -v -count=1 -timeout 0
+	go test ./internal/testing/sim -run TestSeeds -sim.seed 0 -sim.for $(FOR) -v -count=1 -timeout 0
 
 lifetime:
 	go test -C test/lifetime -v -count=1 -timeout 0 . -lifetime.duration $(FOR)

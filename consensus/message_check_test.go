@@ -15,7 +15,7 @@ import (
 
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
-	"lockd/internal/badraft"
+	"lockd/internal/testing/badraft"
 )
 
 // replicaState is the state that a refused message must not change.

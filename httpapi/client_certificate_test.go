@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 )
 
 // A client's certificate names the caller, also in the audit log. Its name has to be the only

@@ -15,7 +15,7 @@ import (
 	"lockd/consensus/transport"
 	"lockd/internal/access"
 	"lockd/internal/pki"
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // clusterSize describes a cluster. An operation should cost the same in all of them.

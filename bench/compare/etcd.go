@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"lockd/bench/load"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 const (

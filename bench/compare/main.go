@@ -1,5 +1,5 @@
 // Command compare measures a cluster of lockd beside a server without any logic
-// (internal/noop), and beside etcd, on the same machine. It prints the tables of
+// (internal/testing/noop), and beside etcd, on the same machine. It prints the tables of
 // docs/performance.md. The ratios are similar on all machines, unlike absolute values.
 //
 //	go run ./bench/compare --etcd PATH
@@ -20,7 +20,7 @@ import (
 	"syscall"
 	"time"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 type options struct {

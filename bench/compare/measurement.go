@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"lockd/bench/load"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // The names of the measured servers. Those of different sizes are in clusterSizes.

@@ -7,8 +7,8 @@ import (
 	"os"
 	"strings"
 
-	"lockd/internal/noop"
-	"lockd/internal/proc"
+	"lockd/internal/testing/noop"
+	"lockd/internal/testing/proc"
 )
 
 // measuredServer is a cluster, or the no-op server.

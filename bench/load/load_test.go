@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/noop"
-	"lockd/internal/proc"
+	"lockd/internal/testing/noop"
+	"lockd/internal/testing/proc"
 )
 
 // noopAddr returns the address of a server that grants every request.

@@ -14,7 +14,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/noop"
+	"lockd/internal/testing/noop"
 )
 
 // asked is a received request.

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 )
 
 // startTLSProxy starts an HTTPS server before the node. It lets requests pass that have

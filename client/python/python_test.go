@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // waitForQueue returns when so many requests wait for a lock.

@@ -8,7 +8,7 @@ import (
 
 	"lockd/bench/load"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/noop"
+	"lockd/internal/testing/noop"
 )
 
 func TestBench(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"lockd/internal/proc"
-	"lockd/internal/testca"
+	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testca"
 )
 
 // certificateTest is a certificate in files, with the log of the node that serves it.

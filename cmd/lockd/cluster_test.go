@@ -19,7 +19,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/httpapi"
 	"lockd/internal/access"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease/leasepb"
 )
 

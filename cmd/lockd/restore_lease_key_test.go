@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 

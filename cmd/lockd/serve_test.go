@@ -20,7 +20,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/rs/zerolog"
 	"go.etcd.io/etcd/raft/v3/raftpb"
 
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 )
 
 func TestNamesInCertificates(t *testing.T) {

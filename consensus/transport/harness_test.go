@@ -12,7 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 )
 
 // fakeHandler is a Handler with replaceable methods. By default it accepts peers and

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"lockd/internal/pki"
-	"lockd/internal/testca"
+	"lockd/internal/testing/testca"
 )
 
 // issuing is a loopback network on which the cluster's own authority issues all certificates.

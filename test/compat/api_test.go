@@ -12,7 +12,7 @@ import (
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // firstStableServerAPI is the release from which on the packages of the server are stable too.

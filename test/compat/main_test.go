@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // release is a version whose programs must keep working.

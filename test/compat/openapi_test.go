@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // object is a part of an OpenAPI document.

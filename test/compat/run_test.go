@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // scriptRun is one run of a script with one binary.

@@ -13,7 +13,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // holdThroughFault has a random client hold a random lock, and returns the lock. Ordinary users

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"testing"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // lastRelease is the commit with which the cluster begins its life.

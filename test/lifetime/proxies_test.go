@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // A route is a way from clients to the cluster.

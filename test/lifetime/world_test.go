@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // hangLimit bounds each wait for a condition. It only guards against hanging.

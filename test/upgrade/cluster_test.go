@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // patience only guards against hanging.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // namespaces are enough to have some in each group.

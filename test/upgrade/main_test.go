@@ -8,7 +8,7 @@ import (
 	"os"
 	"testing"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 var runsAll = flag.Bool("upgrade.all", false, "run all combinations of version, cluster size, shutdown and snapshots")

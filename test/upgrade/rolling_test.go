@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 )
 
 // state describes each lock, lease and access token in the fields that all versions have. Its keys are paths.

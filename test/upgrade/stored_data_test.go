@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"lockd/internal/proc"
+	"lockd/internal/testing/proc"
 	"lockd/lease"
 )
 

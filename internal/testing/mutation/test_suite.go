@@ -1,0 +1,131 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// testSuite is a package whose tests can kill mutants.
+type testSuite struct {
+	name     string // as in the -by flag
+	dir      string
+	testArgs []string
+	// coveredDirs are the directories of the code that the suite runs, with all below them. It
+	// cannot kill mutants of other code.
+	coveredDirs []string
+}
+
+// testSuites are all suites, in the order of -by all: the quick ones come first.
+var testSuites = []testSuite{
+	{
+		name: "lease", dir: "lease", coveredDirs: []string{"lease"},
+		// With a fixed seed the result can be repeated. The other flags save the time and
+		// the files for a minimal example of the failure.
+		testArgs: []string{"-rapid.seed=1", "-rapid.checks=200", "-rapid.nofailfile", "-rapid.shrinktime=1ms", "-test.skip=^TestHeapPerLock$"},
+	},
+	{name: "storage", dir: "consensus/storage", coveredDirs: []string{"consensus/storage"}},
+	{name: "transport", dir: "consensus/transport", coveredDirs: []string{"consensus/transport"}},
+	{name: "consensus", dir: "consensus", coveredDirs: []string{"consensus"}},
+	{name: "ring", dir: "sharding/ring", coveredDirs: []string{"sharding/ring"}},
+	{name: "routing", dir: "sharding/routing", coveredDirs: []string{"sharding/routing"}},
+	{name: "datagroup", dir: "sharding/datagroup", coveredDirs: []string{"sharding/datagroup"}},
+	{name: "systemgroup", dir: "sharding/systemgroup", coveredDirs: []string{"sharding/systemgroup"}},
+	{name: "sharding", dir: "sharding", coveredDirs: []string{"lease", "consensus", "sharding"}},
+	{
+		name: "sim", dir: "internal/testing/sim", coveredDirs: []string{"lease", "consensus", "sharding"},
+		testArgs: []string{"-sim.seed=1", "-sim.runs=100"},
+	},
+}
+
+// defaultSuites are the suites without the -by flag.
+const defaultSuites = "lease,storage,transport,consensus,ring,routing,datagroup,systemgroup,sharding"
+
+func chooseSuites(by string) ([]testSuite, error) {
+	if by == "all" {
+		return testSuites, nil
+	}
+	var chosen []testSuite
+	for name := range strings.SplitSeq(by, ",") {
+		i := slices.IndexFunc(testSuites, func(s testSuite) bool { return s.name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("-by %s: there is no such suite", name)
+		}
+		chosen = append(chosen, testSuites[i])
+	}
+	return chosen, nil
+}
+
+func (s *testSuite) coversMutant(m *mutant) bool {
+	return slices.ContainsFunc(s.coveredDirs, func(dir string) bool { return strings.HasPrefix(m.packageDir()+"/", dir+"/") })
+}
+
+// failsTwice returns a description of the failure if a test fails in two runs with a mutant. test
+// is "" for the whole suite. The first call for a test also runs it without a mutant.
+func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overlay string) (failure string, err error) {
+	original, mutated := filepath.Join(d.workDir, s.name+".test"), filepath.Join(d.workDir, "mutant.test")
+	if _, err := os.Stat(original); err != nil {
+		if err := s.compile(ctx, original, ""); err != nil {
+			return "", fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
+		}
+	}
+	key := namedTest{s.name, test}
+	if d.timeouts[key] == 0 {
+		began := time.Now()
+		if failure := s.runTests(ctx, d, original, test, 5*time.Minute); failure != "" {
+			return "", cmp.Or(ctx.Err(), fmt.Errorf("suite %s fails without any mutant: %s", s.name, failure))
+		}
+		d.timeouts[key] = 10*time.Second + 5*time.Since(began)
+	}
+	if err := s.compile(ctx, mutated, overlay); err != nil {
+		return "", err
+	}
+	failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
+	if failure != "" && !strings.HasPrefix(failure, "panic: test timed out") {
+		failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
+	}
+	return failure, ctx.Err()
+}
+
+// errDoesNotCompile is returned for a mutant that does not compile.
+var errDoesNotCompile = errors.New("does not compile")
+
+// compile writes the test binary of the suite. overlay is "" for a binary without a mutant. Most of
+// a mutant's time is spent here, so inlining and debug information are left out.
+func (s *testSuite) compile(ctx context.Context, binary, overlay string) error {
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay="+overlay,
+		"-vet=off", "-gcflags=lockd/...=-l -dwarf=false", "-ldflags=-s -w", "./"+s.dir)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w: %s", errDoesNotCompile, err, out))
+	}
+	return nil
+}
+
+// limitedMemory runs a test binary with at most 8 GiB, because a mutant can allocate without end.
+const limitedMemory = `ulimit -v 8388608; exec "$0" "$@"`
+
+// firstFailure finds the reason of a failure in the output of a test binary.
+var firstFailure = regexp.MustCompile(`(?m)^(--- FAIL: \S+|panic: test timed out.*\n.*\n.*|panic: .*|fatal error: .*)`)
+
+// runTests runs one test of a binary, or all if test is "". It returns the name of the test that
+// failed or the reason of a crash, and "" if the tests pass.
+func (s *testSuite) runTests(ctx context.Context, d *mutationRun, binary, test string, timeout time.Duration) (failure string) {
+	pattern := "^" + strings.ReplaceAll(cmp.Or(regexp.QuoteMeta(test), ".*"), "/", "$/^") + "$"
+	cmd := exec.CommandContext(ctx, "sh", append([]string{
+		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
+	}, s.testArgs...)...)
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+d.workDir)
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		return ""
+	}
+	return cmp.Or(strings.TrimPrefix(collapseSpaces(firstFailure.FindString(string(out))), "--- FAIL: "), err.Error())
+}

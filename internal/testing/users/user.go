@@ -1,0 +1,391 @@
+// Package users has the users of lockd in tests: programs that take, renew, use and give back
+// locks, and make the mistakes that programs make. They do not know whether the cluster with which
+// they work is simulated, or real with a REST API (RESTCluster).
+//
+// A User is sequential code that draws its next request at random. Its Cluster carries out its requests
+// and passes the time. The user records each request with its outcome for package history.
+//
+// The package is for tests only. A User and its random numbers belong to one goroutine or
+// coroutine; all users of a run share a World.
+package users
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"lockd/internal/testing/history"
+)
+
+// Cluster is the connection of a user to the nodes. A Cluster belongs to one thread of the user.
+type Cluster interface {
+	// Now returns the time on the clock of the history.
+	Now() time.Duration
+	Sleep(d time.Duration)
+	// Send sends a request to the node with the request's number, and waits for the answer. It
+	// sets the Outcome of the request, its Lease if the answer creates one, and the tokens and
+	// holders in its operations.
+	Send(r *Request)
+	// Fork runs f as another thread. wait returns when f has ended.
+	Fork(f func(Cluster)) (wait func())
+}
+
+// Request is one request of a user.
+type Request struct {
+	// Operations are the request in the history: one operation, or one for each lock of an
+	// acquire.
+	Operations []history.Operation
+	Lease      Lease // that the request uses or creates
+	AcquireOptions
+	NodeNumber uint64 // any number; a Cluster takes it modulo the number of its nodes
+	// IsRepeated tells that the same request was sent before, and perhaps carried out.
+	IsRepeated bool
+	Outcome    history.Outcome
+}
+
+// Lease is a lease as its user knows it. Histories have only its ID.
+type Lease struct {
+	ID, Secret     string // "" before the lease is created
+	Home           string // its namespace
+	TTL, LockDelay time.Duration
+}
+
+// AcquireOptions are the options of an acquire, besides its locks.
+type AcquireOptions struct {
+	Owner, IdempotencyKey string
+	Wait                  time.Duration
+	// LeavesAfter is when the user closes the connection; 0: it waits for the answer.
+	LeavesAfter time.Duration
+	// HasTwin tells that another request with the same owner runs at the same time.
+	HasTwin bool
+}
+
+// User is one program that uses locks.
+type User struct {
+	Cluster
+	*rand.Rand
+	*World
+	ID int // in the history
+	// hasLeft is set when the user has closed the connection of an acquire that may still wait. Its
+	// lease can then be refused the same lock, because it came first.
+	hasLeft bool
+}
+
+const (
+	// MaxTTL is the longest TTL that users choose.
+	MaxTTL       = 4 * time.Second
+	maxLockDelay = 2 * time.Second
+	// MaxAbandonedTime is how long a lock can stay taken after its user has vanished.
+	MaxAbandonedTime = MaxTTL + maxLockDelay
+)
+
+// Step does one random piece of work.
+func (u *User) Step() {
+	namespace := u.randomNamespace()
+	switch n := u.IntN(100); {
+	case n < 50:
+		u.useOneShotLease(namespace)
+	case n < 80:
+		u.useOwnLease(namespace)
+	case n < 97:
+		u.Look(namespace)
+	default:
+		op := u.drawLock(namespace)
+		u.sendOne(history.Operation{Kind: history.KindForceRelease, Namespace: namespace, Lock: op.Lock}, Lease{})
+	}
+	u.pause()
+}
+
+func (u *User) randomNamespace() string { return u.Namespaces[u.IntN(len(u.Namespaces))] }
+
+// Chance returns true with probability p.
+func (u *User) Chance(p float64) bool { return u.Float64() < p }
+
+// Between returns a duration from a up to b, in whole milliseconds.
+func (u *User) Between(a, b time.Duration) time.Duration {
+	return (a + time.Duration(u.Int64N(int64(b-a)+1))).Truncate(time.Millisecond)
+}
+
+// pause lets some time pass between two steps.
+func (u *User) pause() { u.Sleep(time.Duration(u.Int64N(int64(u.Pause)))) }
+
+// NewOwner returns a name that no other acquire of the run has.
+func (u *User) NewOwner() string {
+	return fmt.Sprintf("c%d-%d", u.ID, u.acquireCount.Add(1))
+}
+
+// sharedOwnerSuffix marks the owner of two concurrent requests.
+const sharedOwnerSuffix = "-twice"
+
+// IdentifyingOwner returns the owner of a grant for a history, "" if it does not identify the request.
+func IdentifyingOwner(owner string) string {
+	if strings.HasSuffix(owner, sharedOwnerSuffix) {
+		return ""
+	}
+	return owner
+}
+
+// fork runs f as another thread of the user.
+func (u *User) fork(f func(*User)) (wait func()) {
+	twin := &User{Rand: rand.New(rand.NewPCG(u.Uint64(), 0)), World: u.World, ID: twinID + u.ID}
+	return u.Fork(func(c Cluster) {
+		twin.Cluster = c
+		f(twin)
+	})
+}
+
+// twinID is added to the ID of a user for its other threads.
+const twinID = 1000
+
+// send sends a request and records its operations.
+func (u *User) send(r *Request) {
+	r.NodeNumber = u.Uint64()
+	for i := range r.Operations {
+		r.Operations[i].Client, r.Operations[i].CalledAt = u.ID, int64(u.Now())
+	}
+	u.Send(r)
+	for i := range r.Operations {
+		op := &r.Operations[i]
+		op.ReturnedAt, op.Outcome = int64(u.Now()), r.Outcome
+		op.Owner = IdentifyingOwner(op.Owner)
+		if (r.HasTwin || len(r.Operations) > 1) && isCertain(r.Outcome) && r.Outcome != history.OutcomeGranted {
+			// The twin, or a part of the locks, may have been granted and taken back before the
+			// answer.
+			op.Outcome = history.OutcomeUnknown
+		}
+		if u.History != nil {
+			u.History.RecordOperation(*op)
+		}
+	}
+}
+
+func (u *User) sendOne(op history.Operation, l Lease) *Request {
+	r := &Request{Operations: []history.Operation{op}, Lease: l}
+	u.send(r)
+	return r
+}
+
+// sendUntilCertain repeats a request until the user knows its effect, but not for ever.
+func (u *User) sendUntilCertain(op history.Operation, l Lease) {
+	r := &Request{Lease: l}
+	for range 5 {
+		r.Operations = []history.Operation{op}
+		if u.send(r); isCertain(r.Outcome) {
+			return
+		}
+		r.IsRepeated = r.IsRepeated || r.Outcome == history.OutcomeUnknown
+		u.pause()
+	}
+}
+
+// isCertain tells whether the user knows that its request was carried out or refused for good.
+func isCertain(o history.Outcome) bool {
+	return o != history.OutcomeUnknown && o != history.OutcomeNotDone
+}
+
+// useOneShotLease acquires locks with a lease for them alone.
+func (u *User) useOneShotLease(namespace string) {
+	l := Lease{Home: namespace, TTL: u.Between(time.Second, MaxTTL)}
+	held := u.Acquire(&l, u.drawLocks(namespace, true), u.drawOptions())
+	if held == nil {
+		return
+	}
+	stop := func() {}
+	if u.Chance(0.4) {
+		stop = u.KeepAlive(l)
+	}
+	u.work(held)
+	stop()
+	switch {
+	case u.Chance(0.1): // the user forgets the release
+		return
+	case u.Chance(0.1): // the user was paused for longer than the TTL
+		u.Sleep(l.TTL + u.Between(0, time.Second))
+		u.work(held)
+	}
+	u.Release(l, held)
+}
+
+// useOwnLease creates a lease, keeps it alive, and acquires locks with it several times.
+func (u *User) useOwnLease(home string) {
+	l := Lease{Home: home, TTL: u.Between(time.Second, MaxTTL)}
+	if u.Chance(0.3) {
+		l.LockDelay = u.Between(200*time.Millisecond, maxLockDelay)
+	}
+	if !u.Create(&l) {
+		return
+	}
+	stop := u.KeepAlive(l)
+	other := u.randomNamespace()
+	for range 1 + u.IntN(5) {
+		namespace := home
+		if u.Chance(0.6) { // a lease can have locks in all namespaces
+			namespace = other
+		}
+		held := u.acquireMaybeTwice(l, u.drawLocks(namespace, namespace == home))
+		if held == nil {
+			continue
+		}
+		u.work(held)
+		if u.Chance(0.5) {
+			u.Release(l, held)
+		}
+	}
+	stop()
+	switch {
+	case u.Chance(0.3): // the user vanishes
+		return
+	case u.Chance(0.2):
+		u.Sleep(l.TTL + u.Between(0, 2*time.Second))
+	}
+	u.Revoke(l)
+}
+
+// Create creates a lease, and tells whether that succeeded.
+func (u *User) Create(l *Lease) bool {
+	r := u.sendOne(history.Operation{Kind: history.KindCreate, Namespace: l.Home, TTL: l.TTL}, *l)
+	*l = r.Lease
+	return r.Outcome == history.OutcomeDone
+}
+
+// Revoke ends a lease.
+func (u *User) Revoke(l Lease) {
+	u.sendUntilCertain(history.Operation{Kind: history.KindRevoke, Lease: l.ID}, l)
+}
+
+// KeepAlive renews a lease until stop is called or the lease is gone. It does not wait for an
+// answer before it sends the next request.
+func (u *User) KeepAlive(l Lease) (stop func()) {
+	var isOver atomic.Bool
+	u.fork(func(keeper *User) {
+		for !isOver.Load() {
+			keeper.fork(func(t *User) {
+				if t.sendOne(history.Operation{Kind: history.KindKeepalive, Lease: l.ID}, l).Outcome == history.OutcomeLeaseGone {
+					isOver.Store(true)
+				}
+			})
+			keeper.Sleep(keeper.Between(l.TTL/4, l.TTL/3))
+		}
+	})
+	return func() { isOver.Store(true) }
+}
+
+func (u *User) drawOptions() AcquireOptions {
+	o := AcquireOptions{Owner: u.NewOwner()}
+	if u.Chance(0.6) {
+		o.Wait = u.Between(100*time.Millisecond, 4*time.Second)
+	}
+	if u.Chance(0.1) {
+		o.LeavesAfter = u.Between(time.Millisecond, o.Wait+time.Second)
+	}
+	if u.Chance(0.2) {
+		o.IdempotencyKey = o.Owner
+	}
+	return o
+}
+
+// Acquire requests locks with a lease, or with a new one if l has no ID. After a lost answer it
+// repeats the request if that is safe. It returns the operations of the granted request, nil if
+// none was granted.
+func (u *User) Acquire(l *Lease, locks []history.Operation, o AcquireOptions) []history.Operation {
+	isOneShot := l.ID == ""
+	if locks[0].Lock == TryLock {
+		o.Wait = 0
+	}
+	r := &Request{Lease: *l, AcquireOptions: o}
+	for range 4 {
+		r.Operations = slices.Clone(locks)
+		for i := range r.Operations {
+			op := &r.Operations[i]
+			op.Kind, op.Lease, op.Owner, op.IdempotencyKey, op.IsOneShot = history.KindAcquire, l.ID, o.Owner, o.IdempotencyKey, isOneShot
+			op.MayWait = o.Wait > 0 || len(locks) > 1 || op.Namespace != l.Home || u.hasLeft && !isOneShot
+			if isOneShot {
+				op.TTL = l.TTL
+			}
+		}
+		u.send(r)
+		u.hasLeft = u.hasLeft || o.LeavesAfter > 0
+		switch {
+		case r.Outcome == history.OutcomeGranted:
+			*l = r.Lease
+			return r.Operations
+		case isCertain(r.Outcome), o.LeavesAfter > 0, r.Outcome == history.OutcomeUnknown && isOneShot && o.IdempotencyKey == "":
+			return nil
+		}
+		r.IsRepeated = r.IsRepeated || r.Outcome == history.OutcomeUnknown
+		u.pause()
+	}
+	return nil
+}
+
+// acquireMaybeTwice requests locks with a lease, at times in two concurrent requests with
+// different waits.
+func (u *User) acquireMaybeTwice(l Lease, locks []history.Operation) []history.Operation {
+	o := u.drawOptions()
+	if u.Chance(0.6) {
+		return u.Acquire(&l, locks, o)
+	}
+	o.HasTwin = true
+	o.Owner += sharedOwnerSuffix
+	var other []history.Operation
+	hasTwinLeft := false
+	twinLease := l // Acquire changes l
+	wait := u.fork(func(t *User) {
+		own := t.drawOptions()
+		own.Owner, own.HasTwin = o.Owner, true
+		t.pause()
+		other = t.Acquire(&twinLease, locks, own)
+		hasTwinLeft = t.hasLeft
+	})
+	held := u.Acquire(&l, locks, o)
+	wait()
+	u.hasLeft = u.hasLeft || hasTwinLeft
+	if held == nil || other != nil && other[0].Token > held[0].Token {
+		return other // a forced release came between the two grants
+	}
+	return held
+}
+
+// Release releases locks one by one.
+func (u *User) Release(l Lease, held []history.Operation) {
+	for _, h := range held {
+		u.sendUntilCertain(history.Operation{Kind: history.KindRelease, Namespace: h.Namespace, Lock: h.Lock, Lease: l.ID, Token: h.Token}, l)
+	}
+}
+
+// work updates the stores that the exclusive locks protect.
+func (u *User) work(held []history.Operation) {
+	for _, h := range held {
+		if h.Requested.Mode != history.ModeExclusive {
+			continue
+		}
+		store := u.FencedStore(h.Namespace, h.Lock)
+		if version, ok := store.Read(h.Token); ok {
+			u.pause()
+			store.Write(h.Token, version)
+		}
+	}
+	u.pause()
+}
+
+// Look reads a lock or lists a namespace.
+func (u *User) Look(namespace string) {
+	op := history.Operation{Kind: history.KindRead, Namespace: namespace, Lock: u.drawLock(namespace).Lock}
+	switch u.IntN(6) {
+	case 0:
+		op.IsStale = true
+	case 1:
+		op.Kind, op.Token = history.KindVerify, max(1, u.FencedStore(namespace, op.Lock).HighestToken())
+	case 2:
+		op.Kind, op.Lock = history.KindList, ""
+	}
+	u.sendOne(op, Lease{})
+}
+
+// Read reads a lock.
+func (u *User) Read(namespace, lock string) {
+	u.sendOne(history.Operation{Kind: history.KindRead, Namespace: namespace, Lock: lock}, Lease{})
+}

@@ -1,0 +1,96 @@
+package users
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"lockd/internal/testing/history"
+)
+
+// grantingCluster grants every request, but loses every tenth answer. It counts the kinds of requests.
+type grantingCluster struct {
+	threads sync.WaitGroup
+	mu      sync.Mutex
+	counts  map[string]int
+	sent    int64
+}
+
+func (c *grantingCluster) Now() time.Duration    { return time.Duration(time.Now().UnixNano()) }
+func (c *grantingCluster) Sleep(d time.Duration) { time.Sleep(d) }
+
+func (c *grantingCluster) Fork(f func(Cluster)) (wait func()) {
+	ended := make(chan struct{})
+	c.threads.Go(func() {
+		defer close(ended)
+		f(c)
+	})
+	return func() { <-ended }
+}
+
+func (c *grantingCluster) Send(r *Request) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sent++
+	op := &r.Operations[0]
+	for name, isAsked := range map[string]bool{
+		string(op.Kind):                        true,
+		"stale read":                           op.IsStale,
+		"lock-delay":                           r.Lease.LockDelay > 0,
+		"several locks":                        len(r.Operations) > 1,
+		"a lease for the locks alone":          op.IsOneShot,
+		"a lock outside the lease's namespace": op.Kind == history.KindAcquire && op.Namespace != r.Lease.Home,
+		fmt.Sprint("mode ", op.Requested.Mode): true,
+		"wait":                                 r.Wait > 0,
+		"an attempt for " + TryLock:            op.Kind == history.KindAcquire && op.Lock == TryLock && r.Wait == 0,
+		"early end of the connection":          r.LeavesAfter > 0,
+		"twin":                                 r.HasTwin,
+		"repeated with an idempotency key":     r.IsRepeated && r.IdempotencyKey != "",
+		"repeated without one":                 r.IsRepeated && r.IdempotencyKey == "",
+	} {
+		if isAsked {
+			c.counts[name]++
+		}
+	}
+	r.Outcome = history.OutcomeDone
+	switch {
+	case c.sent%10 == 0:
+		r.Outcome = history.OutcomeUnknown
+	case op.Kind == history.KindCreate:
+		r.Lease.ID = fmt.Sprint("lease-", c.sent)
+	case op.Kind == history.KindAcquire:
+		r.Outcome, r.Lease.ID = history.OutcomeGranted, fmt.Sprint("lease-", c.sent)
+		for i := range r.Operations {
+			r.Operations[i].Token = c.sent
+		}
+	}
+}
+
+// Users must send every kind of request with all of its options. Otherwise the tests that use them
+// would exercise less than they seem to.
+func TestUsersSendEveryKindOfRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &grantingCluster{counts: make(map[string]int)}
+		world := &World{Namespaces: []string{"jobs", "deploy", "storage"}, Pause: 100 * time.Millisecond, History: &history.OperationLog{}}
+		u := &User{Cluster: c, Rand: rand.New(rand.NewPCG(1, 1)), World: world, ID: 1}
+		for range 1000 {
+			u.Step()
+		}
+		c.threads.Wait()
+		for _, name := range []string{
+			"acquire", "release", "force-release", "read", "verify", "list", "create", "keepalive", "revoke", "stale read", "lock-delay",
+			"several locks", "a lease for the locks alone", "a lock outside the lease's namespace", "mode exclusive", "mode shared", "mode permit",
+			"wait", "an attempt for " + TryLock, "early end of the connection", "twin", "repeated with an idempotency key", "repeated without one",
+		} {
+			if c.counts[name] < 5 {
+				t.Errorf("%d requests of 1000 steps: %s", c.counts[name], name)
+			}
+		}
+		if writes := world.WriteCounts(); writes.AcceptedWrites < 100 {
+			t.Errorf("%+v", writes)
+		}
+	})
+}

@@ -1,0 +1,100 @@
+package users
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"lockd/internal/testing/history"
+)
+
+// World has the namespaces, the history and the stores that all users of a run share. Its methods may be called from any goroutine.
+type World struct {
+	Namespaces []string
+	Pause      time.Duration         // the longest time between two steps of a user
+	History    *history.OperationLog // nil: the requests are not recorded
+
+	acquireCount atomic.Int64
+	fencedStores sync.Map // from history.HoldRef to *history.FencedStore
+}
+
+// FencedStore returns the store that a lock protects.
+func (w *World) FencedStore(namespace, lock string) *history.FencedStore {
+	store, _ := w.fencedStores.LoadOrStore(history.HoldRef{Namespace: namespace, Lock: lock}, &history.FencedStore{})
+	return store.(*history.FencedStore)
+}
+
+// WriteCounts adds up the counts of all stores. LostUpdates must be 0 (S1, S2).
+func (w *World) WriteCounts() (total history.FencedWriteCounts) {
+	for _, s := range w.fencedStores.Range {
+		total = total.Plus(s.(*history.FencedStore).WriteCounts())
+	}
+	return total
+}
+
+// TryLock is a lock in every namespace for which no user waits. The others mostly have a queue,
+// which may be the reason of a refusal, so only refusals of TryLock can always be checked.
+const TryLock = "try"
+
+// commonLocks are the other locks in every namespace, with the modes in which users want them.
+// There are few, so that users compete for them.
+var commonLocks = []struct {
+	name  string
+	modes []history.LockMode
+}{
+	{"one", []history.LockMode{history.ModeExclusive}},
+	{"two", []history.LockMode{history.ModeExclusive, history.ModeExclusive, history.ModeExclusive, history.ModeShared}},
+	{"three", []history.LockMode{history.ModeExclusive, history.ModeShared}},
+	{"pool", []history.LockMode{history.ModePermit}},
+}
+
+const poolLimit = 3
+
+// LockNames returns the names of the locks that users take in every namespace.
+func LockNames() []string {
+	names := []string{TryLock}
+	for _, l := range commonLocks {
+		names = append(names, l.name)
+	}
+	return names
+}
+
+// drawLock returns an operation with a random lock of a namespace, and a mode for it.
+func (u *User) drawLock(namespace string) history.Operation {
+	l := commonLocks[u.IntN(len(commonLocks))]
+	op := history.Operation{Namespace: namespace, Lock: l.name, Requested: history.RequestedMode{Mode: l.modes[u.IntN(len(l.modes))]}}
+	if op.Requested.Mode == history.ModePermit {
+		op.Requested.Permits, op.Requested.PermitLimit = 1+u.IntN(2), poolLimit
+	}
+	return op
+}
+
+// drawLocks returns one lock of a namespace, or several, some of them in other namespaces. It
+// returns TryLock only at the home of a lease: else the lock would be reserved at times.
+func (u *User) drawLocks(namespace string, isHome bool) []history.Operation {
+	if isHome && u.Chance(0.15) {
+		return []history.Operation{ExclusiveLock(namespace, TryLock)}
+	}
+	locks := []history.Operation{u.drawLock(namespace)}
+	switch {
+	case u.Chance(0.2):
+		for _, other := range u.Namespaces {
+			if other != namespace && u.Chance(0.7) {
+				locks = append(locks, u.drawLock(other))
+			}
+		}
+	case u.Chance(0.15):
+		for _, l := range commonLocks[:3] {
+			if l.name != locks[0].Lock && u.Chance(0.5) {
+				locks = append(locks, ExclusiveLock(namespace, l.name))
+			}
+		}
+	}
+	u.Shuffle(len(locks), func(i, j int) { locks[i], locks[j] = locks[j], locks[i] })
+	return locks
+}
+
+// ExclusiveLock returns an operation for User.Acquire.
+func ExclusiveLock(namespace, lock string) history.Operation {
+	return history.Operation{Namespace: namespace, Lock: lock, Requested: history.RequestedMode{Mode: history.ModeExclusive}}
+}

@@ -1,0 +1,174 @@
+//go:build docker
+
+// Package compose tests docker-compose.yml unchanged, with images that are built on this
+// machine. No registry is needed.
+package compose
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/proc"
+)
+
+const project = "lockdtest"
+
+// run runs a command in the root of the repository and returns its output.
+func run(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Dir = "../.."
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out.String())
+	}
+	return strings.TrimSpace(out.String())
+}
+
+// startCluster starts the nodes of docker-compose.yml, and returns their published URLs.
+func startCluster(t *testing.T) []string {
+	t.Helper()
+	buildLockdImage(t)
+	buildPrometheusImage(t)
+	run(t, "docker-compose", "-p", project, "up", "-d", "--no-build")
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(run(t, "docker-compose", "-p", project, "logs", "--tail=40"))
+		}
+		run(t, "docker-compose", "-p", project, "down", "-v")
+	})
+	urls := []string{"http://127.0.0.1:8081", "http://127.0.0.1:8082", "http://127.0.0.1:8083"}
+	for _, url := range urls {
+		proc.Eventually(t, 60*time.Second, url+" is ready", func() bool { return proc.GetJSON(url, "/readyz").StatusCode == 200 })
+	}
+	return urls
+}
+
+func TestComposeClusterSurvivesALeader(t *testing.T) {
+	urls := startCluster(t)
+	proc.Eventually(t, 60*time.Second, "docker reports healthy nodes", func() bool {
+		return strings.Count(run(t, "docker", "ps", "--filter", "health=healthy", "--format", "{{.Names}}"), project) == 3
+	})
+
+	const acquire = "/v1/namespaces/jobs/locks/deploy/acquire"
+	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "120s", "owner": "n1's client"}).RequireStatus(t, 200)
+	awaitTargets(t, 3)
+	awaitAlerts(t)
+
+	leader := proc.LeaderOfNamespace(urls[0], "jobs")
+	container := run(t, "docker-compose", "-p", project, "ps", "-q", leader)
+	run(t, "docker", "kill", container)
+	alive := urls[1]
+	if leader == "n2" {
+		alive = urls[2]
+	}
+	proc.Eventually(t, 20*time.Second, "the lock is still held, as another node sees it", func() bool {
+		a := proc.GetJSON(alive, "/v1/namespaces/jobs/locks/deploy")
+		return a.StatusCode == 200 && a.Body["held"] == true && a.NumberField("last_token") == got.NumberField("token")
+	})
+	if a := proc.PostJSON(alive, acquire, nil); a.StatusCode != 409 {
+		t.Errorf("a second acquire: %d %s, want 409 lock_held", a.StatusCode, a.ProblemCode)
+	}
+	run(t, "docker", "start", container)
+	awaitTargets(t, 3)
+}
+
+// buildLockdImage builds the image from a local binary and the last stage of the Dockerfile.
+func buildLockdImage(t *testing.T) {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(dir, "out", "data"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("CGO_ENABLED", "0")
+	run(t, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", filepath.Join(dir, "out", "lockd"), "./cmd/lockd")
+	dockerfile, err := os.ReadFile("../../Dockerfile")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, last, found := strings.Cut(string(dockerfile), "\nFROM scratch\n")
+	if !found {
+		t.Fatal("the Dockerfile's last stage is not FROM scratch")
+	}
+	last = "FROM scratch\n" + strings.NewReplacer("--from=build ", "", "/out/", "out/").Replace(last)
+	buildImage(t, dir, "lockd:latest", last)
+}
+
+// buildPrometheusImage builds the image from the binary of the Debian package.
+func buildPrometheusImage(t *testing.T) {
+	t.Helper()
+	prom := t.TempDir()
+	script := `set -e
+mkdir -p "$1/root/etc/prometheus" "$1/root/prometheus" "$1/root/tmp"
+for f in $(command -v prometheus) $(ldd "$(command -v prometheus)" | grep -o '/[^ ]*'); do
+  cp -L --parents "$f" "$1/root"
+done`
+	run(t, "bash", "-c", script, "bash", prom)
+	buildImage(t, prom, "prom/prometheus:latest", "FROM scratch\nCOPY root /\nENTRYPOINT [\"/usr/bin/prometheus\"]\n")
+}
+
+func buildImage(t *testing.T, dir, tag, dockerfile string) {
+	t.Helper()
+	file := filepath.Join(dir, "Dockerfile")
+	if err := os.WriteFile(file, []byte(dockerfile), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "docker", "build", "-q", "-t", tag, "-f", file, dir)
+}
+
+// TestComposeProfileOfGrafana checks only the file: the image of Grafana comes from a registry.
+func TestComposeProfileOfGrafana(t *testing.T) {
+	config := run(t, "docker-compose", "--profile", "grafana", "config")
+	mounts := regexp.MustCompile(`(?m)^ +- (/.*/deploy/.*):/.*:ro$`).FindAllStringSubmatch(config, -1)
+	if len(mounts) != 5 {
+		t.Errorf("%d files are mounted, want two for Prometheus and three for Grafana:\n%s", len(mounts), config)
+	}
+	for _, m := range mounts {
+		if info, err := os.Stat(m[1]); err != nil || !info.Mode().IsRegular() {
+			t.Errorf("%s is mounted, and is no file: %v", m[1], err)
+		}
+	}
+}
+
+// awaitTargets waits until Prometheus scrapes the given number of nodes.
+func awaitTargets(t *testing.T, want int) {
+	t.Helper()
+	proc.Eventually(t, 60*time.Second, fmt.Sprintf("Prometheus sees %d targets up", want), func() bool {
+		targets, _ := askPrometheus("targets")["activeTargets"].([]any)
+		up := 0
+		for _, target := range targets {
+			if target.(map[string]any)["health"] == "up" {
+				up++
+			}
+		}
+		return up == want
+	})
+}
+
+// awaitAlerts waits until Prometheus has evaluated its alerts without an error.
+func awaitAlerts(t *testing.T) {
+	t.Helper()
+	proc.Eventually(t, 60*time.Second, "Prometheus evaluates the alerts", func() bool {
+		groups, _ := askPrometheus("rules")["groups"].([]any)
+		if len(groups) != 1 {
+			return false
+		}
+		rules := groups[0].(map[string]any)["rules"].([]any)
+		return len(rules) > 0 && !slices.ContainsFunc(rules, func(r any) bool { return r.(map[string]any)["health"] != "ok" })
+	})
+}
+
+// askPrometheus returns "data" of an answer, or nil.
+func askPrometheus(path string) map[string]any {
+	data, _ := proc.GetJSON("http://127.0.0.1:9090", "/api/v1/"+path).Body["data"].(map[string]any)
+	return data
+}

@@ -1,0 +1,134 @@
+//go:build chaos
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	lockclient "lockd/client"
+	"lockd/internal/testing/proc"
+)
+
+const (
+	deadClientTTL = 10 * time.Second
+	// deadClientLimit is the longest time for which a dead client may block a lock while
+	// leaders change (R25).
+	deadClientLimit = deadClientTTL*3/2 + time.Second
+)
+
+// Nodes are restarted one after the other until the locks of dead clients are free.
+func TestChaosDeadClientsThroughRollingRestart(t *testing.T) {
+	c := proc.StartCluster(t, proc.Options{})
+	blocked := leaveLocks(t, c)
+	restarts := 0
+	for ; !blocked.areFree(); restarts++ {
+		n := c.Nodes[restarts%3]
+		n.Signal(syscall.SIGTERM)
+		n.AwaitExit(10 * time.Second)
+		n.Start()
+		n.AwaitReady(20 * time.Second)
+		blocked.waitFor(2 * time.Second)
+	}
+	if restarts < 3 {
+		t.Errorf("only %d nodes were restarted", restarts)
+	}
+	blocked.report()
+}
+
+// Leaders are killed with a pause of more than half a TTL.
+func TestChaosDeadClientsThroughKilledLeaders(t *testing.T) {
+	c := proc.StartCluster(t, proc.Options{})
+	blocked := leaveLocks(t, c)
+	for blocked.waitFor(deadClientTTL/2 - time.Second); !blocked.areFree(); blocked.waitFor(deadClientTTL/2 + 200*time.Millisecond) {
+		n := c.AwaitLeader(c.Nodes[0].URL, "dead-0")
+		n.Kill()
+		n.Start()
+		n.AwaitReady(20 * time.Second)
+	}
+	blocked.report()
+}
+
+// blockedLocks are locks of dead clients for which others wait.
+type blockedLocks struct {
+	t       *testing.T
+	waiters sync.WaitGroup
+	free    chan struct{} // closed when all waiters have their locks
+	mu      sync.Mutex
+	// heldFor has the time for which each dead client blocked its lock, and delayedFor that of
+	// each lock-delay.
+	heldFor, delayedFor []time.Duration
+}
+
+// leaveLocks takes locks in many namespaces for clients that then die. Half of the locks stay
+// closed after a short TTL, because of a lock-delay.
+func leaveLocks(t *testing.T, c *proc.Cluster) *blockedLocks {
+	b := &blockedLocks{t: t, free: make(chan struct{})}
+	for i := range 16 {
+		namespace := fmt.Sprint("dead-", i)
+		proc.PostJSON(c.Nodes[i%3].URL, acquirePath(namespace, "held"), m{"ttl": deadClientTTL.String()}).RequireStatus(t, 200)
+		b.await(c, namespace+"/held", &b.heldFor)
+		short := proc.PostJSON(c.Nodes[i%3].URL, "/v1/leases", m{"namespace": namespace, "ttl": "1s", "lock_delay": deadClientTTL.String()}).RequireStatus(t, 201)
+		proc.PostJSON(c.Nodes[i%3].URL, acquirePath(namespace, "delayed"), m{"lease": short.StringField("lease")}).RequireStatus(t, 200)
+		b.await(c, namespace+"/delayed", &b.delayedFor)
+	}
+	go func() {
+		b.waiters.Wait()
+		close(b.free)
+	}()
+	return b
+}
+
+func (b *blockedLocks) await(c *proc.Cluster, lock string, times *[]time.Duration) {
+	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
+	client, since := lockclient.New(c.NodeURLs()...), time.Now()
+	b.waiters.Go(func() {
+		defer cancel()
+		l, err := client.Lock(ctx, lockclient.Exclusive(lock))
+		blocked := time.Since(since)
+		if err != nil {
+			b.t.Errorf("%s after %s: %v", lock, blocked, err)
+			return
+		}
+		b.mu.Lock()
+		*times = append(*times, blocked)
+		b.mu.Unlock()
+		_ = l.Unlock() // the test has ended if no node answers
+	})
+}
+
+// waitFor returns after a while, or as soon as all locks are free.
+func (b *blockedLocks) waitFor(d time.Duration) {
+	select {
+	case <-b.free:
+	case <-time.After(d):
+	}
+}
+
+func (b *blockedLocks) areFree() bool {
+	select {
+	case <-b.free:
+		return true
+	default:
+		return false
+	}
+}
+
+func (b *blockedLocks) report() {
+	b.t.Helper()
+	slices.Sort(b.heldFor)
+	slices.Sort(b.delayedFor)
+	b.t.Logf("dead clients with a TTL of %s blocked their locks for %v", deadClientTTL, b.heldFor)
+	b.t.Logf("a TTL of 1s and a lock-delay of %s: %v", deadClientTTL, b.delayedFor)
+	if worst := slices.Max(b.heldFor); worst > deadClientLimit || b.heldFor[0] < deadClientTTL-time.Second/2 {
+		b.t.Errorf("the locks were free after %s to %s, want %s to %s", b.heldFor[0], worst, deadClientTTL, deadClientLimit)
+	}
+	if worst := slices.Max(b.delayedFor); worst > deadClientLimit+time.Second*3/2 || b.delayedFor[0] < deadClientTTL {
+		b.t.Errorf("the closed locks were free after %s to %s", b.delayedFor[0], worst)
+	}
+}

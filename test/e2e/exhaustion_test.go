@@ -1,0 +1,157 @@
+package e2e
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/proc"
+)
+
+// strangers keep idle connections to an address open until the end of the test. For each
+// that the node closes, they open another one, up to a hundred per second.
+func strangers(t *testing.T, addr string, count int) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var open sync.WaitGroup
+	places := make(chan struct{}, count)
+	connect := func() bool {
+		select {
+		case places <- struct{}{}:
+		case <-ctx.Done():
+			return false
+		}
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+		if err != nil { // refused for now, or the end of the test
+			<-places
+			return true
+		}
+		unhook := context.AfterFunc(ctx, func() { conn.Close() })
+		open.Go(func() {
+			io.Copy(io.Discard, conn)
+			unhook()
+			conn.Close()
+			<-places
+		})
+		return true
+	}
+	for range count {
+		connect()
+	}
+	open.Go(func() {
+		pace := time.NewTicker(10 * time.Millisecond)
+		defer pace.Stop()
+		for connect() {
+			<-pace.C
+		}
+	})
+	t.Cleanup(func() { cancel(); open.Wait() })
+}
+
+// Nodes that may open only 256 files take snapshots and serve their clients, while strangers
+// have 1,000 idle connections to each port of one of them. Then a caller fills a group with
+// leases: all others keep their locks and can give them back.
+func TestExhaustion(t *testing.T) {
+	t.Parallel()
+	consul := proc.FreeAddress(t)
+	c := proc.StartCluster(t, proc.Options{
+		MaxOpenFiles: 256,
+		NodeArgs:     []string{"--groups", "1", "--snapshot-after", "1MiB", "--max-group-bytes", "2MiB"},
+		ArgsFor: func(name string) []string {
+			if name == "n1" {
+				return []string{"--consul-listen", consul}
+			}
+			return nil
+		},
+	})
+	crowded := c.Nodes[0]
+	for _, addr := range []string{strings.TrimPrefix(crowded.URL, "http://"), crowded.PeerAddr(), consul} {
+		strangers(t, addr, 1000)
+	}
+	// With a key, the HTTP client repeats a request if the node has closed the connection.
+	send := func(method, url, path string, body any) proc.Response {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		return proc.SendRequest(ctx, method, url, path, body, rand.Text())
+	}
+	held := send("POST", crowded.URL, acquirePath("jobs", "held"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	session := send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 200)
+
+	metadata := m{"text": strings.Repeat("x", 4000)}
+	inParallel := func(do func(client int)) {
+		var clients sync.WaitGroup
+		for i := range 8 {
+			clients.Go(func() { do(i) })
+		}
+		clients.Wait()
+	}
+	before := len(crowded.OutputLines("snapshot taken"))
+	inParallel(func(client int) {
+		for i := 0; !t.Failed() && (i < 50 || len(crowded.OutputLines("snapshot taken")) < before+2); i++ {
+			lock := fmt.Sprint("lock-", client)
+			a := send("POST", crowded.URL, acquirePath("jobs", lock), m{"metadata": metadata})
+			r := send("POST", crowded.URL, releasePath("jobs", lock), m{"lease": a.StringField("lease")})
+			if a.StatusCode != 200 || r.StatusCode != 200 {
+				t.Errorf("%s: %+v, %+v", lock, a, r)
+			}
+		}
+	})
+
+	leases := make([]string, 8)
+	inParallel(func(client int) {
+		for {
+			a := send("POST", crowded.URL, "/v1/leases", m{"namespace": "jobs", "ttl": "60s", "metadata": metadata})
+			if a.StatusCode != 201 {
+				if a.ProblemCode != "quota_exceeded" || a.StringField("quota") != "group_bytes" || a.Header.Get("Retry-After") == "" {
+					t.Errorf("a lease too many: %+v", a)
+				}
+				return
+			}
+			leases[client] = a.StringField("lease")
+		}
+	})
+	send("POST", crowded.URL, acquirePath("jobs", "new"), nil).RequireStatus(t, 429)
+	send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 500)
+	send("PUT", "http://"+consul, "/v1/session/renew/"+session.StringField("ID"), nil).RequireStatus(t, 200)
+	send("POST", crowded.URL, "/v1/leases/"+held.StringField("lease")+"/keepalive", nil).RequireStatus(t, 200)
+	send("POST", crowded.URL, releasePath("jobs", "held"), m{"lease": held.StringField("lease")}).RequireStatus(t, 200)
+	for _, lease := range leases {
+		send("DELETE", crowded.URL, "/v1/leases/"+lease, nil).RequireStatus(t, 200)
+	}
+	send("POST", crowded.URL, acquirePath("jobs", "new"), nil).RequireStatus(t, 200)
+	if size := metric(t, c.AwaitLeader(crowded.URL, "jobs").URL, "lockd_group_state_bytes"); size < 1<<20 || size > 2<<20 {
+		t.Errorf("the group has %v bytes", size)
+	}
+}
+
+// However many clients wait at a node, the holder can renew its lease and release its lock there.
+func TestWaitsLeaveConnectionsToHolders(t *testing.T) {
+	n := proc.StartCluster(t, proc.Options{MaxOpenFiles: 256}).Nodes[0]
+	held := proc.PostJSON(n.URL, acquirePath("jobs", "held"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	ctx, cancel := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer cancel()
+	const count = 200
+	refusals := make(chan proc.Response, count)
+	for range count {
+		clients.Go(func() {
+			refusals <- proc.SendRequest(ctx, "POST", n.URL, acquirePath("jobs", "held"), m{"wait": "60s"}, "")
+		})
+	}
+	for r := <-refusals; r.ProblemCode != "unavailable"; r = <-refusals {
+		if r.Err == nil { // else the node had no connection for a moment
+			t.Fatalf("a wait too many: %+v", r)
+		}
+	}
+	answers := func(path string, body m) {
+		proc.Eventually(t, 5*time.Second, path, func() bool { return proc.PostJSON(n.URL, path, body).StatusCode == 200 })
+	}
+	answers("/v1/leases/"+held.StringField("lease")+"/keepalive", m{})
+	answers(releasePath("jobs", "held"), m{"lease": held.StringField("lease")})
+}

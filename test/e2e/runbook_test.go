@@ -1,0 +1,210 @@
+//go:build curl
+
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/api"
+	"lockd/internal/testing/proc"
+)
+
+// runbookFaults make the trouble of an alert, which the commands in its section then repair. The
+// other sections are followed without a fault.
+var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
+	"LockdNoLeader": func(t *testing.T, c *proc.Cluster) {
+		c.Node("n2").Kill()
+		c.Node("n3").Kill()
+		awaitNodes(t, c, 1)
+	},
+	"LockdNodeDown": func(t *testing.T, c *proc.Cluster) {
+		c.Node("n3").Kill()
+		awaitNodes(t, c, 2)
+	},
+	"LockdPeerUnreachable": func(t *testing.T, c *proc.Cluster) {
+		c.Node("n3").Pause() // looks like a firewall that drops packets
+		t.Cleanup(func() {
+			c.Node("n3").Resume()
+			awaitNodes(t, c, 3)
+		})
+		awaitNodes(t, c, 2)
+	},
+	"LockdLongWait": func(t *testing.T, c *proc.Cluster) {
+		hold(t, c, "deploy of v7", "deploy")
+		waitFor(t, c, newLease(t, c, "deploy of v8"), "deploy")
+	},
+	"LockdDeadlock": func(t *testing.T, c *proc.Cluster) {
+		job1, job2 := hold(t, c, "job 1", "table1"), hold(t, c, "job 2", "table2")
+		waitFor(t, c, job1, "table2")
+		waitFor(t, c, job2, "table1")
+		proc.Eventually(t, 10*time.Second, "the deadlock is found", func() bool {
+			found, _ := proc.GetJSON(c.Nodes[0].URL, "/v1/waits").RequireStatus(t, 200).Body["deadlocks"].([]any)
+			return len(found) == 1
+		})
+	},
+	"LockdHoldersDie": func(t *testing.T, c *proc.Cluster) {
+		url := c.Nodes[0].URL
+		proc.PostJSON(url, acquirePath("jobs", "nightly"), m{"ttl": "1s", "owner": "host 7"}).RequireStatus(t, 200)
+		proc.Eventually(t, 5*time.Second, "the lock has expired", func() bool {
+			return proc.GetJSON(url, lockPath("jobs", "nightly")).RequireStatus(t, 200).Body["held"] == false
+		})
+	},
+}
+
+func newLease(t *testing.T, c *proc.Cluster, owner string) string {
+	t.Helper()
+	return proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "30s", "owner": owner}).RequireStatus(t, 201).StringField("lease")
+}
+
+// hold takes a lock of the namespace jobs with a new lease, and returns the lease.
+func hold(t *testing.T, c *proc.Cluster, owner, lock string) (lease string) {
+	t.Helper()
+	lease = newLease(t, c, owner)
+	body := m{"lease": lease, "metadata": m{"call": "anna@example.com"}}
+	proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", lock), body).RequireStatus(t, 200)
+	return lease
+}
+
+// waitFor makes a lease wait for a lock of the namespace jobs, until the end of the test.
+func waitFor(t *testing.T, c *proc.Cluster, lease, lock string) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		proc.SendRequest(ctx, "POST", c.Nodes[0].URL, acquirePath("jobs", lock), m{"lease": lease, "wait": "60s"}, "")
+	}()
+	t.Cleanup(func() { stop(); <-done })
+	proc.Eventually(t, 5*time.Second, "the request waits", func() bool {
+		return proc.GetJSON(c.Nodes[0].URL, lockPath("jobs", lock)).RequireStatus(t, 200).NumberField("queue_length") == 1
+	})
+}
+
+// awaitNodes waits until the first node knows that this many nodes are up, and who leads the
+// groups if these are a majority.
+func awaitNodes(t *testing.T, c *proc.Cluster, up int) {
+	t.Helper()
+	proc.Eventually(t, 20*time.Second, fmt.Sprintf("%d nodes are up", up), func() bool {
+		var view api.Cluster
+		raw, err := json.Marshal(proc.GetJSON(c.Nodes[0].URL, "/v1/cluster").RequireStatus(t, 200).Body)
+		if err != nil || json.Unmarshal(raw, &view) != nil {
+			t.Fatalf("%s: %v", raw, err)
+		}
+		nodes := slices.DeleteFunc(view.Nodes, func(n api.Node) bool { return !n.Up })
+		led := slices.DeleteFunc(slices.Clone(view.Groups), func(g api.Group) bool { return g.Leader == "" })
+		return len(nodes) == up && (up == 1 && len(led) == 0 || up > 1 && len(led) == len(view.Groups))
+	})
+}
+
+// TestRunbook follows docs/runbook.md from its beginning to its end on one cluster.
+func TestRunbook(t *testing.T) {
+	c := proc.StartCluster(t, proc.Options{})
+	host := runbookHost{c, t.TempDir()}
+	if err := os.Symlink(proc.BuildBinary(t), host.dir+"/lockd"); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(host.dir+"/journalctl", []byte("#!/bin/sh\ncat journal\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	sections := strings.Split(readDocument(t, "docs/runbook.md"), "\n## Lockd")[1:]
+	for _, section := range sections {
+		name, text, _ := strings.Cut("Lockd"+section, "\n")
+		t.Run(name, func(t *testing.T) {
+			if fault := runbookFaults[name]; fault != nil {
+				fault(t, c)
+			}
+			for _, s := range runbookSteps(text) {
+				host.follow(t, s)
+			}
+		})
+	}
+	for _, n := range c.Nodes {
+		n.AwaitReady(10 * time.Second)
+	}
+}
+
+// runbookStep is a command with the lines that the document shows of its output.
+type runbookStep struct {
+	node, command string // node: where it runs, or ""
+	output        []string
+}
+
+var runbookPrompt = regexp.MustCompile(`^(n\d)?\$ (.+)$`)
+
+func runbookSteps(section string) (steps []runbookStep) {
+	for _, block := range strings.Split(section, "```console\n")[1:] {
+		block, _, _ = strings.Cut(block, "```")
+		for line := range strings.Lines(block) {
+			line = strings.TrimSpace(line)
+			if m := runbookPrompt.FindStringSubmatch(line); m != nil {
+				steps = append(steps, runbookStep{node: m[1], command: m[2]})
+			} else if last := len(steps) - 1; line != "" {
+				steps[last].output = append(steps[last].output, line)
+			}
+		}
+	}
+	return steps
+}
+
+// runbookHost is a machine with the commands of the runbook. Its journal is that of one node.
+type runbookHost struct {
+	cluster *proc.Cluster
+	dir     string
+}
+
+// follow carries out a step, and compares its output with the document.
+func (h *runbookHost) follow(t *testing.T, s runbookStep) {
+	t.Helper()
+	addrs, journal := strings.Join(h.cluster.NodeURLs(), ","), ""
+	command := strings.ReplaceAll(s.command, "lockd watch", "timeout --preserve-status 1 lockd watch")
+	if s.node != "" {
+		n := h.cluster.Node(s.node)
+		if command == "systemctl start lockd" {
+			if n.HasExited() {
+				n.Start()
+				n.AwaitReady(20 * time.Second)
+			}
+			return
+		}
+		addrs, journal = n.URL, n.OutputTail()
+		command = strings.ReplaceAll(command, "/var/lib/lockd", n.DataDir)
+	}
+	if err := os.WriteFile(h.dir+"/journal", []byte(journal), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("bash", "-c", command)
+	cmd.Dir = h.dir
+	cmd.Env = append(os.Environ(), "LOCKD_ADDR="+addrs, "PATH="+h.dir+":"+os.Getenv("PATH"))
+	output, err := cmd.CombinedOutput()
+	t.Logf("%s\n%s", s.command, output)
+	if err != nil {
+		t.Errorf("%s: %v", s.command, err)
+	}
+	printed := strings.Split(string(output), "\n")
+	for _, line := range s.output {
+		i := slices.IndexFunc(printed, func(p string) bool { return isLikeShown(p, line) })
+		if i < 0 {
+			t.Errorf("%s does not print a line such as %q", s.command, line)
+			continue
+		}
+		printed = printed[i+1:]
+	}
+}
+
+// isLikeShown reports whether a line begins with the words that the document shows. Words with
+// digits differ from run to run.
+func isLikeShown(printed, shown string) bool {
+	got, want := strings.Fields(printed), strings.Fields(shown)
+	return len(got) >= len(want) && slices.EqualFunc(got[:len(want)], want, func(g, w string) bool {
+		return g == w || strings.ContainsAny(g, "0123456789") && strings.ContainsAny(w, "0123456789")
+	})
+}

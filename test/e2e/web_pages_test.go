@@ -1,0 +1,126 @@
+//go:build browser
+
+package e2e
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp/kb"
+
+	lockclient "lockd/client"
+	"lockd/internal/testing/browser"
+	"lockd/internal/testing/proc"
+)
+
+const webLockPage = "/ui/locks/jobs/nightly"
+
+// holdAndAwait lets alice hold the lock jobs/nightly, and bob wait for it.
+func holdAndAwait(t *testing.T, n *proc.Node, accessToken string) {
+	t.Helper()
+	ask := func(body m) proc.Response {
+		return proc.SendAs(context.Background(), accessToken, n.URL, lockclient.Request{Method: "POST", Path: acquirePath("jobs", "nightly"), Body: body})
+	}
+	ask(m{"ttl": "10m", "owner": "alice"}).RequireStatus(t, 200)
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		ask(m{"ttl": "10m", "owner": "bob", "wait": "5m"})
+	}()
+	t.Cleanup(func() {
+		n.Kill()
+		<-answered
+	})
+}
+
+// focusByKeyboard presses Tab until an element has the focus.
+func focusByKeyboard(t *testing.T, tab *browser.Tab, selector string) {
+	t.Helper()
+	for range 30 {
+		if tab.Eval("String(document.activeElement.matches('"+selector+"'))") == "true" {
+			return
+		}
+		tab.Press(kb.Tab)
+	}
+	t.Fatalf("the keyboard does not reach %s", selector)
+}
+
+// updateNow lets the script update the page, as it does when its tab is shown again.
+const updateNow = "document.dispatchEvent(new Event('visibilitychange')); ''"
+
+// update returns when the content of the page is new.
+func update(t *testing.T, tab *browser.Tab) {
+	t.Helper()
+	tab.Eval("document.getElementById('main').dataset.old = 'yes'; " + updateNow)
+	proc.Eventually(t, 20*time.Second, "the page is updated", func() bool { return tab.Eval("document.getElementById('main').dataset.old || ''") == "" })
+}
+
+// Somebody finds the longest wait and takes the lock away, with the keyboard alone and with or without
+// the script. With it, the page then shows by itself who has the lock.
+func TestWebPagesTakeALockAway(t *testing.T) {
+	for name, hasScript := range map[string]bool{"with script": true, "without script": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
+			holdAndAwait(t, n, "")
+			tab := browser.OpenTab(t)
+			if !hasScript {
+				tab.DisableScripts()
+			}
+			tab.Open(n.URL + "/ui/")
+			tab.AwaitText("bob")
+			focusByKeyboard(t, tab, "main a.button")
+			if hasScript {
+				update(t, tab)
+				if tab.Eval("document.activeElement.className") != "button" {
+					t.Error("an update of the page takes the focus away")
+				}
+			}
+			tab.Press(kb.Enter)
+			tab.AwaitText("Take it away")
+			focusByKeyboard(t, tab, "input[name=reason]")
+			tab.Type("its host ")
+			if hasScript {
+				tab.Eval(updateNow)
+				tab.AwaitText("not updated while you write")
+			}
+			tab.Type("is dead")
+			tab.Press(kb.Enter)
+			tab.AwaitText("The next one can have it in 10 minutes")
+			tab.AwaitText("lost it by force: its host is dead")
+			if !hasScript {
+				return
+			}
+			proc.PostJSON(n.URL, "/v1/namespaces/jobs/locks/nightly/force-release", m{"reason": "alice has stopped", "lock_delay": "0s"}).RequireStatus(t, 200)
+			tab.AwaitText("Held by bob")
+		})
+	}
+}
+
+// With access control, the script asks for a token and sends it, also when it opens other pages. A
+// reload forgets it. Without the script, the page names the command that shows the same.
+func TestWebPagesAskForAToken(t *testing.T) {
+	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
+	n := c.Nodes[0]
+	holdAndAwait(t, n, c.adminToken)
+	tab := browser.OpenTab(t)
+	tab.Open(n.URL + webLockPage)
+	tab.AwaitText("Access token")
+	focusByKeyboard(t, tab, "#token")
+	tab.Type(c.adminToken)
+	tab.Press(kb.Enter)
+	tab.AwaitText("Held by alice")
+	focusByKeyboard(t, tab, "header a[href=\"/ui/cluster\"]")
+	tab.Press(kb.Enter)
+	tab.AwaitText("Groups")
+	if stored := tab.Eval("document.cookie + JSON.stringify({...localStorage, ...sessionStorage}) + location.href"); strings.Contains(stored, c.adminToken) {
+		t.Errorf("the browser has stored the token: %s", stored)
+	}
+	tab.Open(n.URL + webLockPage)
+	tab.AwaitText("Access token")
+	tab.DisableScripts()
+	tab.Open(n.URL + webLockPage)
+	tab.AwaitText("lockd status")
+}

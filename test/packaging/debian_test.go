@@ -1,0 +1,176 @@
+//go:build systemd
+
+// Package packaging tests the Debian package in a container with a minimal Debian, where systemd is
+// the first process.
+package packaging
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/proc"
+)
+
+// container is a running Debian without a network to the outside.
+type container struct {
+	t testing.TB
+	// firstProcess is the process id of its systemd, as seen from outside.
+	firstProcess string
+}
+
+func runOutside(t testing.TB, name string, args ...string) string {
+	t.Helper()
+	out, err := exec.Command(name, args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// bootDebian starts a container that has the package for this machine in /lockd.deb.
+func bootDebian(t testing.TB) *container {
+	t.Helper()
+	dir := t.TempDir()
+	root, release := filepath.Join(dir, "root"), filepath.Join(dir, "release")
+	architecture := runOutside(t, "dpkg", "--print-architecture")
+	build := exec.Command("../../deploy/release.sh", release, "linux/"+architecture) // takes as long as the next command
+	var printed bytes.Buffer
+	build.Stdout, build.Stderr = &printed, &printed
+	if err := build.Start(); err != nil {
+		t.Fatal(err)
+	}
+	runOutside(t, "mmdebstrap", "--quiet", "--variant=essential", "--include=systemd-sysv", "bookworm", root, "http://deb.debian.org/debian")
+	if err := build.Wait(); err != nil {
+		t.Fatalf("%v: %v\n%s", build, err, &printed)
+	}
+	packages, err := filepath.Glob(filepath.Join(release, "*.deb"))
+	if err != nil || len(packages) != 1 {
+		t.Fatal("packages:", packages, err)
+	}
+	if err := os.Rename(packages[0], filepath.Join(root, "lockd.deb")); err != nil {
+		t.Fatal(err)
+	}
+
+	console, err := os.Create(filepath.Join(dir, "console"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer console.Close()
+	cmd := exec.Command("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--private-network", "--directory", root, "--boot")
+	cmd.Stdout, cmd.Stderr = console, console
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	c := &container{t: t}
+	t.Cleanup(func() {
+		if t.Failed() {
+			lines, err := os.ReadFile(console.Name())
+			t.Logf("the console of the container: %v\n%s", err, lines)
+		}
+		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil { // shuts the container down
+			t.Error(err)
+		}
+		if err := cmd.Wait(); err != nil {
+			t.Error("systemd-nspawn:", err)
+		}
+	})
+	proc.Eventually(t, time.Minute, "the container has started", func() bool {
+		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", cmd.Process.Pid, cmd.Process.Pid))
+		c.firstProcess = strings.TrimSpace(string(children))
+		if err != nil || c.firstProcess == "" {
+			return false
+		}
+		state, err := c.command("systemctl", "is-system-running").Output()
+		return err == nil && string(state) == "running\n"
+	})
+	return c
+}
+
+func (c *container) command(args ...string) *exec.Cmd {
+	return exec.Command("nsenter", append([]string{"--target", c.firstProcess, "--all"}, args...)...)
+}
+
+// run runs a command in the container and returns its output. The test fails if the command does.
+func (c *container) run(args ...string) string {
+	c.t.Helper()
+	out, err := c.command(args...).CombinedOutput()
+	if err != nil {
+		journal, _ := c.command("journalctl", "--unit", "lockd", "--no-pager").CombinedOutput() // it has the error, too
+		c.t.Fatalf("%s: %v\n%s\n%s", strings.Join(args, " "), err, out, journal)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// request sends a request to the node in the container, with the curl of this machine.
+func (c *container) request(path string, options ...string) string {
+	c.t.Helper()
+	args := append([]string{"--target", c.firstProcess, "--net", "curl", "--silent", "--show-error", "--fail-with-body", "http://127.0.0.1:8080" + path}, options...)
+	return runOutside(c.t, "nsenter", args...)
+}
+
+func (c *container) exists(path string) bool {
+	return c.command("test", "-e", path).Run() == nil
+}
+
+func TestDebianPackage(t *testing.T) {
+	const lock = "/v1/namespaces/jobs/locks/nightly"
+	c := bootDebian(t)
+	c.run("dpkg", "--install", "/lockd.deb")
+	if c.exists("/var/lib/lockd") {
+		t.Error("a node has begun a cluster before it was configured")
+	}
+	if problems := c.run("systemd-analyze", "verify", "--man=no", "lockd.service"); problems != "" {
+		t.Error("the unit:", problems)
+	}
+	c.run("systemctl", "enable", "--now", "lockd")
+	c.run("systemd-analyze", "security", "--threshold=15", "lockd") // fails above 1.5 of 10
+	if got := c.request(lock+"/acquire", "--data", `{"ttl":"10m"}`); !strings.Contains(got, `"token":1`) {
+		t.Error("acquire:", got)
+	}
+	if user := c.run("stat", "--format", "%U %a", "/var/lib/lockd", "/var/lib/lockd/admin.sock"); user != "lockd 700\nlockd 700" {
+		t.Error("the data directory and the admin socket:", user)
+	}
+
+	process := c.run("systemctl", "show", "--property=MainPID", "lockd")
+	c.run("dpkg", "--install", "/lockd.deb")
+	if c.run("systemctl", "show", "--property=MainPID", "lockd") == process {
+		t.Error("the node was not restarted by an upgrade")
+	}
+	if got := c.request(lock); !strings.Contains(got, `"held":true`) {
+		t.Error("after an upgrade:", got)
+	}
+
+	c.run("dpkg", "--remove", "lockd")
+	if c.command("pidof", "lockd").Run() == nil || !c.exists("/var/lib/lockd") {
+		t.Error("a removed package leaves the data, and no process")
+	}
+	c.run("dpkg", "--purge", "lockd")
+	for _, path := range []string{"/var/lib/lockd", "/var/log/lockd", "/etc/lockd", "/etc/systemd/system/multi-user.target.wants/lockd.service"} {
+		if c.exists(path) {
+			t.Errorf("%s is left", path)
+		}
+	}
+
+	// The first of three nodes starts, although it is not ready before the second one. A secured
+	// node starts again after root has made a token for it.
+	c.run("dpkg", "--install", "/lockd.deb")
+	c.run("sh", "-c", "echo 'cluster: {n1: 127.0.0.1:7080, n2: 127.0.0.1:7081, n3: 127.0.0.1:7082}' >>/etc/lockd/lockd.yaml")
+	c.run("timeout", "30", "systemctl", "start", "lockd")
+	if state := c.run("systemctl", "is-active", "lockd"); state != "active" {
+		t.Error("the first of three nodes is", state)
+	}
+	c.run("dpkg", "--purge", "lockd")
+	c.run("dpkg", "--install", "/lockd.deb")
+	c.run("sh", "-c", "echo 'secure: true' >>/etc/lockd/lockd.yaml")
+	c.run("systemctl", "start", "lockd")
+	c.run("lockd", "access", "recover", "--data-dir", "/var/lib/lockd")
+	c.run("systemctl", "restart", "lockd")
+}
