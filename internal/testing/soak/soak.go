@@ -5,6 +5,7 @@
 package soak
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"strconv"
@@ -34,4 +35,19 @@ func Size[T any](quick, full T) T {
 		return full
 	}
 	return quick
+}
+
+// SeedRapid makes the property tests of pgregory.net/rapid follow Seed; by default, rapid draws a new seed for each
+// run. Call it from an init function of the package's tests. RAPID_SEED and -rapid.seed take precedence.
+func SeedRapid() {
+	seed := flag.Lookup("rapid.seed")
+	if seed == nil {
+		panic("the tests of this package do not import rapid")
+	}
+	if seed.Value.String() != "0" {
+		return
+	}
+	if err := seed.Value.Set(strconv.FormatUint(Seed(1), 10)); err != nil {
+		panic(err)
+	}
 }

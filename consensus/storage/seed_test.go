@@ -1,0 +1,5 @@
+package storage
+
+import "lockd/internal/testing/soak"
+
+func init() { soak.SeedRapid() }

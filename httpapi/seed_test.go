@@ -1,0 +1,5 @@
+package httpapi
+
+import "lockd/internal/testing/soak"
+
+func init() { soak.SeedRapid() }

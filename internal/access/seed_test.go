@@ -1,0 +1,5 @@
+package access
+
+import "lockd/internal/testing/soak"
+
+func init() { soak.SeedRapid() }

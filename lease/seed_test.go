@@ -1,0 +1,5 @@
+package lease
+
+import "lockd/internal/testing/soak"
+
+func init() { soak.SeedRapid() }

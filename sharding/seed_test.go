@@ -1,0 +1,5 @@
+package sharding
+
+import "lockd/internal/testing/soak"
+
+func init() { soak.SeedRapid() }
