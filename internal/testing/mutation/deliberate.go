@@ -39,7 +39,16 @@ type diffHunk struct {
 var brokenRulePattern = regexp.MustCompile(`^((S[1-6]|R[0-9]+|R-time)(, |: ))+\S`)
 
 // deliberateMutants returns all deliberate mutants. The error names each one that no longer applies.
-func deliberateMutants(root string) (all []*mutant, err error) {
+func deliberateMutants(root string) ([]*mutant, error) {
+	all, err := readDeliberateMutants()
+	for _, m := range all {
+		err = errors.Join(err, m.applyHunks(root))
+	}
+	return all, err
+}
+
+// readDeliberateMutants returns all deliberate mutants without applying them to the source.
+func readDeliberateMutants() (all []*mutant, err error) {
 	files, _ := fs.Glob(deliberateFiles, "deliberate/*") // fails only for a malformed pattern
 	for _, file := range files {
 		text, _ := deliberateFiles.ReadFile(file) // an embedded file can always be read
@@ -49,10 +58,7 @@ func deliberateMutants(root string) (all []*mutant, err error) {
 		}
 		all = append(all, mutants...)
 	}
-	for _, m := range all {
-		err = errors.Join(err, m.applyHunks(root))
-	}
-	return all, err
+	return all, nil
 }
 
 func parseDeliberateMutants(text string) ([]*mutant, error) {

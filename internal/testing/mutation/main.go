@@ -10,7 +10,7 @@
 //
 // Deliberate mutants (deliberate/*.diff) each break a promise or a rule of the protocol.
 // The tests must kill all of them. Each names the test that kills it, and whole suites run only
-// if that test passes.
+// if that test passes. The named test may have the build tag slow, python or soak.
 //
 // The program runs in the root of the repository. It does not change the source tree: the go
 // command's -overlay flag compiles each mutant. A test must pass without the mutant and fail twice

@@ -30,7 +30,7 @@ var testSuites = []testSuite{
 		name: "lease", dir: "lease", coveredDirs: []string{"lease"},
 		// With a fixed seed the result can be repeated. The other flags save the time and
 		// the files for a minimal example of the failure.
-		testArgs: []string{"-rapid.seed=1", "-rapid.checks=200", "-rapid.nofailfile", "-rapid.shrinktime=1ms", "-test.skip=^TestHeapPerLock$"},
+		testArgs: []string{"-rapid.seed=1", "-rapid.checks=200", "-rapid.nofailfile", "-rapid.shrinktime=1ms"},
 	},
 	{name: "storage", dir: "consensus/storage", coveredDirs: []string{"consensus/storage"}},
 	{name: "transport", dir: "consensus/transport", coveredDirs: []string{"consensus/transport"}},
@@ -68,12 +68,22 @@ func (s *testSuite) coversMutant(m *mutant) bool {
 	return slices.ContainsFunc(s.coveredDirs, func(dir string) bool { return strings.HasPrefix(m.packageDir()+"/", dir+"/") })
 }
 
+// buildTags returns the tags with which a test is compiled. test is "" for a whole suite, which leaves out the tests
+// of the soak: they take minutes for each mutant, and its measurements can fail on a busy machine.
+func buildTags(test string) string {
+	if test == "" {
+		return "slow,python"
+	}
+	return "slow,python,soak"
+}
+
 // failsTwice returns a description of the failure if a test fails in two runs with a mutant. test
 // is "" for the whole suite. The first call for a test also runs it without a mutant.
 func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overlay string) (failure string, err error) {
-	original, mutated := filepath.Join(d.workDir, s.name+".test"), filepath.Join(d.workDir, "mutant.test")
+	tags := buildTags(test)
+	original, mutated := filepath.Join(d.workDir, s.name+"-"+tags+".test"), filepath.Join(d.workDir, "mutant.test")
 	if _, err := os.Stat(original); err != nil {
-		if err := s.compile(ctx, original, ""); err != nil {
+		if err := s.compile(ctx, original, tags, ""); err != nil {
 			return "", fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
 		}
 	}
@@ -85,7 +95,7 @@ func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overla
 		}
 		d.timeouts[key] = 10*time.Second + 5*time.Since(began)
 	}
-	if err := s.compile(ctx, mutated, overlay); err != nil {
+	if err := s.compile(ctx, mutated, tags, overlay); err != nil {
 		return "", err
 	}
 	failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
@@ -100,8 +110,8 @@ var errDoesNotCompile = errors.New("does not compile")
 
 // compile writes the test binary of the suite. overlay is "" for a binary without a mutant. Most of
 // a mutant's time is spent here, so inlining and debug information are left out.
-func (s *testSuite) compile(ctx context.Context, binary, overlay string) error {
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-overlay="+overlay,
+func (s *testSuite) compile(ctx context.Context, binary, tags, overlay string) error {
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-tags="+tags, "-overlay="+overlay,
 		"-vet=off", "-gcflags=lockd/...=-l -dwarf=false", "-ldflags=-s -w", "./"+s.dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w: %s", errDoesNotCompile, err, out))
@@ -122,7 +132,8 @@ func (s *testSuite) runTests(ctx context.Context, d *mutationRun, binary, test s
 	cmd := exec.CommandContext(ctx, "sh", append([]string{
 		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
 	}, s.testArgs...)...)
-	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+d.workDir)
+	// Tests keep their fixed seeds and quick sizes also when the soak runs this program.
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+d.workDir, "SOAK_SEED=")
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return ""

@@ -1,0 +1,169 @@
+//go:build soak
+
+// These tests compare the mutants with the text of the product. A harmless change of that text fails them, so they
+// belong to the soak.
+
+package main
+
+import (
+	"go/ast"
+	"go/format"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func root(t *testing.T) string {
+	t.Helper()
+	dir, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// A deliberate mutant must apply to the source exactly. So a change of the mutated lines
+// also requires a new version of the mutant, and the rule keeps its test.
+func TestDeliberateMutantsApply(t *testing.T) {
+	mutants, err := deliberateMutants(root(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range mutants {
+		for file, text := range m.changedFiles {
+			formatted, err := format.Source([]byte(text))
+			if err != nil {
+				t.Errorf("mutant %s: %s: %v", m.name, file, err)
+			} else if string(formatted) != text {
+				t.Errorf("mutant %s leaves %s not formatted", m.name, file)
+			}
+		}
+	}
+}
+
+// A mutant whose killer was renamed or removed would cost runs of whole suites. The only subtests
+// that a mutant may name are scripts, because the names of others are not known before they run.
+func TestNamedKillersExist(t *testing.T) {
+	dir := root(t)
+	mutants, err := readDeliberateMutants()
+	if err != nil {
+		t.Fatal(err)
+	}
+	tests := make(map[string][]string)
+	for _, s := range testSuites {
+		tests[s.name] = testsOfPackage(t, os.DirFS(filepath.Join(dir, s.dir)))
+	}
+	for _, m := range mutants {
+		if m.killer != (namedTest{}) && !slices.Contains(tests[m.killer.suite], m.killer.name) {
+			t.Errorf("mutant %s: suite %s has no test %q", m.name, m.killer.suite, m.killer.name)
+		}
+	}
+}
+
+var testFunction = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+
+// testsOfPackage returns the names of the test functions and scripts in a directory.
+func testsOfPackage(t *testing.T, dir fs.FS) (names []string) {
+	t.Helper()
+	files, _ := fs.Glob(dir, "*_test.go") // fails only for a malformed pattern
+	for _, file := range files {
+		text, err := fs.ReadFile(dir, file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range testFunction.FindAllSubmatch(text, -1) {
+			names = append(names, string(match[1]))
+		}
+	}
+	scripts, _ := fs.Glob(dir, "testdata/*.txt")
+	for _, script := range scripts {
+		names = append(names, "TestScripts/"+strings.TrimSuffix(filepath.Base(script), ".txt"))
+	}
+	return names
+}
+
+// A deliberate mutant must compile, or it tests nothing. Its package is checked without the bodies of
+// functions in other files.
+func TestDeliberateMutantsCompile(t *testing.T) {
+	dir := root(t)
+	mutants, err := deliberateMutants(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fset, exports, sources := token.NewFileSet(), make(map[string]string), make(map[string][]string)
+	list := exec.Command("go", "list", "-export", "-deps", "-f", "{{.ImportPath}}\t{{.Export}}\t{{.Dir}}\t{{join .GoFiles \" \"}}", "./...")
+	list.Dir = dir
+	out, err := list.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(out)) {
+		fields := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		exports[fields[0]] = fields[1]
+		for _, name := range strings.Fields(fields[3]) {
+			sources[fields[2]] = append(sources[fields[2]], filepath.Join(fields[2], name))
+		}
+	}
+	compiled := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+	declarations := make(map[string]*ast.File)
+	parse := func(path string, text any) *ast.File {
+		file, err := parser.ParseFile(fset, path, text, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	for _, m := range mutants {
+		for changed, text := range m.changedFiles {
+			changed = filepath.Join(dir, changed)
+			checked := []*ast.File{parse(changed, text)}
+			for _, path := range sources[filepath.Dir(changed)] {
+				if path == changed {
+					continue
+				}
+				if declarations[path] == nil {
+					declarations[path] = parse(path, nil)
+					for _, d := range declarations[path].Decls {
+						if f, ok := d.(*ast.FuncDecl); ok {
+							f.Body = nil
+						}
+					}
+				}
+				checked = append(checked, declarations[path])
+			}
+			conf := types.Config{Importer: compiled, Error: func(err error) {
+				if problem := err.(types.Error); fset.File(problem.Pos).Name() == changed {
+					t.Errorf("mutant %s does not compile: %v", m.name, err)
+				}
+			}}
+			_, _ = conf.Check(checked[0].Name.Name, fset, checked, nil) // Error gets all errors
+		}
+	}
+}
+
+func TestExplainedSurvivorsExist(t *testing.T) {
+	explained, err := readSurvivors()
+	if err != nil {
+		t.Fatal(err)
+	}
+	mutants, err := machineMutantsOfPackages(root(t), []string{"lease", "consensus"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range mutants {
+		delete(explained, m.survivorKey())
+	}
+	for key := range explained {
+		t.Errorf("survivors.md explains a mutant that no longer exists: %s", key)
+	}
+}
