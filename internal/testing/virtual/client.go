@@ -14,21 +14,20 @@ import (
 
 // virtualClient is a user's program on its own host. It reuses its connections.
 type virtualClient struct {
-	networkInterface *networkInterface
-	restClient       *client.Client
+	restClient *client.Client
 }
 
 // newClient creates a client, which is closed at the end of the test.
 func (c *virtualCluster) newClient(name string) *virtualClient {
-	nic := c.network.attachHost(name)
+	nic := c.network.AttachHost(name)
 	transport := &http.Transport{
-		DialContext:        func(ctx context.Context, _, addr string) (net.Conn, error) { return nic.dial(ctx, addr) },
+		DialContext:        func(ctx context.Context, _, addr string) (net.Conn, error) { return nic.Dial(ctx, addr) },
 		DisableCompression: true,
 	}
 	c.t.Cleanup(transport.CloseIdleConnections) // runs before closeCluster, which was registered earlier
 	restClient := client.New(c.restAddresses()...)
 	restClient.HTTPClient = &http.Client{Transport: users.SingleAttempt{Transport: transport}}
-	return &virtualClient{nic, restClient}
+	return &virtualClient{restClient}
 }
 
 func (c *virtualCluster) restAddresses() (addrs []string) {

@@ -12,13 +12,14 @@ import (
 
 	"lockd/consensus/storage/memstore"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/virtualnet"
 	"lockd/sharding/routing"
 )
 
 // virtualCluster is a set of nodes on one network, each with its own disk.
 type virtualCluster struct {
 	t               testing.TB
-	network         *virtualNetwork
+	network         *virtualnet.Network
 	nodes           []*virtualNode
 	initialMembers  []routing.Member
 	clusterLogs     *clusterLogs
@@ -27,11 +28,11 @@ type virtualCluster struct {
 
 // newVirtualCluster starts a cluster of three nodes and three data groups, and returns
 // when it is ready. The test must run in a bubble, and closes the cluster at its end.
-func newVirtualCluster(t testing.TB) *virtualCluster {
+func newVirtualCluster(t testing.TB, seed uint64) *virtualCluster {
 	t.Helper()
-	c := &virtualCluster{t: t, network: newVirtualNetwork(), clusterLogs: &clusterLogs{}}
-	const size = 3
-	for i := range size {
+	c := &virtualCluster{t: t, network: virtualnet.New(seed), clusterLogs: &clusterLogs{}}
+	const nodeCount = 3
+	for i := range nodeCount {
 		c.nodes = append(c.nodes, &virtualNode{name: fmt.Sprintf("n%d", i+1), cluster: c, disk: &virtualDisk{Store: memstore.New()}})
 		c.initialMembers = append(c.initialMembers, routing.Member{Name: c.nodes[i].name, PeerAddr: c.nodes[i].name + peerPort})
 	}
@@ -46,7 +47,7 @@ func newVirtualCluster(t testing.TB) *virtualCluster {
 // closeCluster ends all processes and waits for all goroutines. It reports a fatal error
 // of a process, unless the test that caused the error has received it.
 func (c *virtualCluster) closeCluster() {
-	c.network.healRoutes()
+	c.network.HealRoutes()
 	for _, n := range c.nodes {
 		if p := n.currentProcess(); p != nil {
 			select {
@@ -58,7 +59,7 @@ func (c *virtualCluster) closeCluster() {
 		}
 	}
 	c.endingProcesses.Wait()
-	c.network.closeNetwork()
+	c.network.Close()
 	if c.t.Failed() {
 		c.t.Logf("the end of the nodes' log:\n%s", c.clusterLogs.lastLines())
 	}

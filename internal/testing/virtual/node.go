@@ -11,6 +11,7 @@ import (
 	"lockd/consensus/transport"
 	"lockd/httpapi"
 	"lockd/httpapi/guard"
+	"lockd/internal/testing/virtualnet"
 	"lockd/sharding"
 	"lockd/sharding/systemgroup"
 )
@@ -38,7 +39,7 @@ type virtualNode struct {
 
 // nodeProcess is one run of lockd, without metrics, flags and signals.
 type nodeProcess struct {
-	networkInterface *networkInterface
+	networkInterface *virtualnet.Interface
 	disk             *virtualDisk
 	clusterNode      *sharding.Node
 	restAPI          *httpapi.Server
@@ -53,7 +54,7 @@ func (n *virtualNode) startProcess() {
 	// All processes start at a multiple of the heartbeat interval. This is the worst case
 	// for elections, so nodes must not tick at the same moments.
 	time.Sleep(heartbeatInterval - time.Duration(time.Now().UnixNano())%heartbeatInterval)
-	p := &nodeProcess{networkInterface: c.network.attachHost(n.name), disk: n.disk, fatalError: make(chan error, 1)}
+	p := &nodeProcess{networkInterface: c.network.AttachHost(n.name), disk: n.disk, fatalError: make(chan error, 1)}
 	fatal := func(err error) {
 		select {
 		case p.fatalError <- err:
@@ -65,7 +66,7 @@ func (n *virtualNode) startProcess() {
 	p.clusterNode, err = sharding.Open(context.Background(), sharding.Config{
 		Name: n.name, Hello: transport.Hello{Listen: n.name + restPort, PeerListen: n.name + peerPort, Version: "virtual"},
 		Cluster:  systemgroup.Config{InitialMembers: c.initialMembers, GroupCount: 3},
-		Listener: p.networkInterface.listen(n.name + peerPort), Dialer: p.networkInterface.dial,
+		Listener: p.networkInterface.Listen(n.name + peerPort), Dialer: p.networkInterface.Dial,
 		Store: n.disk, Heartbeat: heartbeatInterval, ElectionTimeout: electionTimeout, SnapshotBytes: snapshotBytes,
 		Fatal: fatal, Logger: log,
 	})
@@ -84,7 +85,7 @@ func (n *virtualNode) startProcess() {
 			p.serverConns.Done()
 		}
 	}
-	rest := p.networkInterface.listen(n.name + restPort)
+	rest := p.networkInterface.Listen(n.name + restPort)
 	p.serverConns.Go(func() { _ = p.httpServer.Serve(rest) }) // ends when the process closes its listener
 	n.process.Store(p)
 }
@@ -97,7 +98,7 @@ func (n *virtualNode) currentProcess() *nodeProcess { return n.process.Load() }
 // effect while its goroutines end.
 func (n *virtualNode) crashProcess(powerLoss bool) {
 	p := n.process.Swap(nil)
-	p.networkInterface.detachHost(powerLoss)
+	p.networkInterface.DetachHost(powerLoss)
 	n.disk = p.disk.diskAfterCrash(powerLoss)
 	n.cluster.endingProcesses.Go(p.closeProcess)
 }

@@ -11,13 +11,17 @@ import (
 	"lockd/api"
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/history"
+	"lockd/internal/testing/soak"
+	"lockd/internal/testing/virtualnet"
 )
 
-// on runs f several times, each time on a new cluster.
+// on runs f on a new cluster: once, or several times with the tag slow.
 func on(t *testing.T, times int, f func(t *testing.T, c *virtualCluster)) {
 	t.Helper()
-	for range times {
-		inBubble(t, func(t *testing.T) { f(t, newVirtualCluster(t)) })
+	for i := range size(1, times) {
+		seed := soak.Seed(1) + uint64(i)
+		t.Logf("seed %d", seed)
+		inBubble(t, func(t *testing.T) { f(t, newVirtualCluster(t, seed)) })
 	}
 }
 
@@ -104,7 +108,7 @@ func TestCutOffLeaderConfirmsNothing(t *testing.T) {
 		if asked == 0 {
 			t.Error("the leader stepped down at once: the test exercised nothing")
 		}
-		c.network.healRoutes()
+		c.network.HealRoutes()
 		c.awaitReady(5 * time.Second)
 		expect(t, client.renewLease(t.Context(), leader, held.Lease), 200)
 	})
@@ -340,7 +344,7 @@ func TestLostAnswers(t *testing.T) {
 		client := c.newClient("client")
 		cutAnswers := func(on bool) {
 			for _, n := range c.nodes {
-				c.network.setCondition(n.name, client.networkInterface.host, routeCondition{isCut: on})
+				c.network.SetCondition(n.name, "client", virtualnet.RouteCondition{IsCut: on})
 			}
 		}
 		// The client needs an open connection, because it could not open one while the
@@ -441,7 +445,7 @@ func TestSurvivorSaysWhatToDo(t *testing.T) {
 				t.Errorf("after 50 s, group %d: %s", g.Group, g.Reason)
 			}
 		}
-		time.Sleep(30 * time.Minute)
+		time.Sleep(size(3*time.Minute, 30*time.Minute))
 		groups := survivor.currentProcess().clusterNode.NotReadyGroups()
 		for _, g := range groups {
 			if g.Reason != advice {

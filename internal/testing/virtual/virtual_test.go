@@ -15,13 +15,24 @@ import (
 
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/history"
+	"lockd/internal/testing/soak"
 	"lockd/internal/testing/users"
+	"lockd/internal/testing/virtualnet"
 )
 
 var (
-	seedFlag = flag.Uint64("virtual.seed", 1, "`seed` of the first run under faults")
-	runsFlag = flag.Uint64("virtual.runs", 3, "how many runs under faults, each with the next seed")
+	seedFlag = flag.Uint64("virtual.seed", soak.Seed(1), "`seed` of the first run under faults")
+	runsFlag = flag.Uint64("virtual.runs", soak.Size(size[uint64](1, 3), 20),
+		"how many runs under faults, each with the next seed")
 )
+
+// size returns thorough with the tag slow, and quick otherwise.
+func size[T any](quick, thorough T) T {
+	if isThorough {
+		return thorough
+	}
+	return quick
+}
 
 // inBubble runs a test in virtual time and logs how much of it has passed.
 func inBubble(t *testing.T, test func(t *testing.T)) {
@@ -58,7 +69,7 @@ func (c *virtualCluster) CrashNodes(isChosen func(*virtualNode) bool) {
 func (c *virtualCluster) CutLinks(isChosen func(from, to *virtualNode) bool) {
 	for _, from := range c.nodes {
 		for _, to := range c.otherNodes(from) {
-			c.network.setCondition(from.name, to.name, routeCondition{isCut: isChosen(from, to)})
+			c.network.SetCondition(from.name, to.name, virtualnet.RouteCondition{IsCut: isChosen(from, to)})
 		}
 	}
 }
@@ -110,13 +121,13 @@ var clusterFaults = slices.Concat(commonFaults(), []clusterFault{
 	{"slow disk", 0, func(_ *virtualCluster, leader *virtualNode) { leader.disk.delaySyncs(100 * time.Millisecond) }},
 	{"slow links", 0, func(c *virtualCluster, leader *virtualNode) {
 		for _, o := range c.otherNodes(leader) {
-			c.network.setCondition(leader.name, o.name, routeCondition{extraDelay: 50 * time.Millisecond})
+			c.network.SetCondition(leader.name, o.name, virtualnet.RouteCondition{ExtraDelay: 50 * time.Millisecond})
 		}
 	}},
 	{"answers lost", 0, func(c *virtualCluster, _ *virtualNode) {
 		for _, n := range c.nodes {
 			for i := range userCount / 2 {
-				c.network.setCondition(n.name, fmt.Sprint("user-", i), routeCondition{isCut: true})
+				c.network.SetCondition(n.name, fmt.Sprint("user-", i), virtualnet.RouteCondition{IsCut: true})
 			}
 		}
 	}},
@@ -125,7 +136,7 @@ var clusterFaults = slices.Concat(commonFaults(), []clusterFault{
 // repair ends all faults, and returns when all nodes are ready.
 func (c *virtualCluster) repair() {
 	c.t.Helper()
-	c.network.healRoutes()
+	c.network.HealRoutes()
 	for _, n := range c.nodes {
 		n.disk.delaySyncs(usualSyncTime)
 		n.disk.resumeSyncs()
@@ -147,7 +158,7 @@ func TestUnderFaults(t *testing.T) {
 		world := &users.World{Namespaces: namespaces, Pause: 300 * time.Millisecond, History: &history.OperationLog{}}
 		kept := make([][]history.Operation, userCount)
 		inBubble(t, func(t *testing.T) {
-			c, began, closing := newVirtualCluster(t), time.Now(), make(chan struct{})
+			c, began, closing := newVirtualCluster(t, seed), time.Now(), make(chan struct{})
 			newHost := func(name string, closing <-chan struct{}) *users.RESTCluster {
 				return &users.RESTCluster{Client: c.newClient(name).restClient, NodeURLs: c.restAddresses(), BeganAt: began, Patience: responseTimeout, Closing: closing}
 			}

@@ -1,4 +1,6 @@
-package virtual
+// Package virtualnet is a network in memory for tests that run in a bubble of testing/synctest, where sockets would
+// keep virtual time from passing. Its routes have a latency and can be cut.
+package virtualnet
 
 import (
 	"context"
@@ -18,11 +20,12 @@ const (
 	maxLatency = 500 * time.Microsecond
 )
 
-// virtualNetwork carries connections between hosts. Segments arrive in order. On a cut
+// Network carries connections between hosts. Segments arrive in order. On a cut
 // route they wait until the route is whole again, as with TCP's retransmissions.
-type virtualNetwork struct {
+type Network struct {
 	mu                sync.Mutex
-	routeConditions   map[networkRoute]routeCondition
+	random            *rand.Rand
+	routeConditions   map[networkRoute]RouteCondition
 	hostsWithoutPower map[string]bool
 	routesChanged     chan struct{} // closed and replaced at every change of a route or a host
 	listeners         map[string]*virtualListener
@@ -34,15 +37,17 @@ type virtualNetwork struct {
 // networkRoute is one direction between two hosts.
 type networkRoute struct{ from, to string }
 
-// routeCondition describes a route. The zero value is a good route.
-type routeCondition struct {
-	isCut      bool
-	extraDelay time.Duration
+// RouteCondition describes a route. The zero value is a good route.
+type RouteCondition struct {
+	IsCut      bool
+	ExtraDelay time.Duration
 }
 
-func newVirtualNetwork() *virtualNetwork {
-	n := &virtualNetwork{
-		routeConditions:   make(map[networkRoute]routeCondition),
+// New returns a network whose latencies are drawn from seed. Create and close it inside the bubble.
+func New(seed uint64) *Network {
+	n := &Network{
+		random:            rand.New(rand.NewPCG(seed, 0)),
+		routeConditions:   make(map[networkRoute]RouteCondition),
 		hostsWithoutPower: make(map[string]bool),
 		routesChanged:     make(chan struct{}),
 		listeners:         make(map[string]*virtualListener),
@@ -51,39 +56,40 @@ func newVirtualNetwork() *virtualNetwork {
 	return n
 }
 
-// setCondition changes the condition of one direction.
-func (n *virtualNetwork) setCondition(from, to string, c routeCondition) {
+// SetCondition changes the condition of one direction.
+func (n *Network) SetCondition(from, to string, c RouteCondition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.routeConditions[networkRoute{from, to}] = c
 	n.announceChange()
 }
 
-// healRoutes makes all routes good again.
-func (n *virtualNetwork) healRoutes() {
+// HealRoutes makes all routes good again.
+func (n *Network) HealRoutes() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.routeConditions)
 	n.announceChange()
 }
 
-func (n *virtualNetwork) announceChange() {
+func (n *Network) announceChange() {
 	close(n.routesChanged)
 	n.routesChanged = make(chan struct{})
 }
 
 // arrivalTime returns the earliest arrival of a segment that is sent now.
-func (n *virtualNetwork) arrivalTime(r networkRoute) time.Time {
+func (n *Network) arrivalTime(r networkRoute) time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Now().Add(n.routeConditions[r].extraDelay + minLatency + rand.N(maxLatency-minLatency))
+	jitter := time.Duration(n.random.Int64N(int64(maxLatency - minLatency)))
+	return time.Now().Add(n.routeConditions[r].ExtraDelay + minLatency + jitter)
 }
 
 // awaitRoute waits until a route is not cut, and both of its hosts have power.
-func (n *virtualNetwork) awaitRoute(ctx context.Context, r networkRoute) error {
+func (n *Network) awaitRoute(ctx context.Context, r networkRoute) error {
 	for {
 		n.mu.Lock()
-		isCut, changed := n.routeConditions[r].isCut || n.hostsWithoutPower[r.from] || n.hostsWithoutPower[r.to], n.routesChanged
+		isCut, changed := n.routeConditions[r].IsCut || n.hostsWithoutPower[r.from] || n.hostsWithoutPower[r.to], n.routesChanged
 		n.mu.Unlock()
 		if !isCut {
 			return nil
@@ -96,19 +102,19 @@ func (n *virtualNetwork) awaitRoute(ctx context.Context, r networkRoute) error {
 	}
 }
 
-// closeNetwork breaks all connections and waits for the goroutines of the network.
-func (n *virtualNetwork) closeNetwork() {
+// Close breaks all connections and waits for the goroutines of the network.
+func (n *Network) Close() {
 	n.mu.Lock()
 	clear(n.hostsWithoutPower)
 	n.mu.Unlock()
-	n.healRoutes()
+	n.HealRoutes()
 	n.endLifetime()
 	n.runningStreams.Wait()
 }
 
-// networkInterface connects one process to the network.
-type networkInterface struct {
-	network      *virtualNetwork
+// Interface connects one process to the network.
+type Interface struct {
+	network      *Network
 	host         string
 	lifetime     context.Context // of its listeners and connections
 	endLifetime  context.CancelFunc
@@ -117,20 +123,20 @@ type networkInterface struct {
 
 var errRefused = errors.New("connection refused")
 
-// attachHost connects a new process, and gives its host power.
-func (n *virtualNetwork) attachHost(host string) *networkInterface {
+// AttachHost connects a new process, and gives its host power.
+func (n *Network) AttachHost(host string) *Interface {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.hostsWithoutPower, host)
 	n.announceChange()
 	lifetime, end := context.WithCancel(n.lifetime)
-	return &networkInterface{network: n, host: host, lifetime: lifetime, endLifetime: end}
+	return &Interface{network: n, host: host, lifetime: lifetime, endLifetime: end}
 }
 
-// detachHost disconnects the process for good. The connections of a killed process break
+// DetachHost disconnects the process for good. The connections of a killed process break
 // at once. After a power loss, their far ends notice nothing until the host is attached
 // again.
-func (c *networkInterface) detachHost(powerLoss bool) {
+func (c *Interface) DetachHost(powerLoss bool) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
 	c.network.hostsWithoutPower[c.host] = powerLoss
@@ -138,8 +144,8 @@ func (c *networkInterface) detachHost(powerLoss bool) {
 	c.endLifetime()
 }
 
-// listen opens an address of this host, such as "n1:80".
-func (c *networkInterface) listen(addr string) net.Listener {
+// Listen opens an address of this host, such as "n1:80".
+func (c *Interface) Listen(addr string) net.Listener {
 	l := &virtualListener{networkInterface: c, addr: hostAddress(addr), acceptQueue: make(chan net.Conn)}
 	l.lifetime, l.endLifetime = context.WithCancel(c.lifetime)
 	c.network.mu.Lock()
@@ -148,8 +154,8 @@ func (c *networkInterface) listen(addr string) net.Listener {
 	return l
 }
 
-// dial connects to an address. It waits while a route to or from that host is cut.
-func (c *networkInterface) dial(ctx context.Context, addr string) (net.Conn, error) {
+// Dial connects to an address. It waits while a route to or from that host is cut.
+func (c *Interface) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -188,7 +194,7 @@ func (c *networkInterface) dial(ctx context.Context, addr string) (net.Conn, err
 }
 
 // newConn creates one end of a connection with a host.
-func (c *networkInterface) newConn(host string, ownPipe, farPipe net.Conn) *virtualConn {
+func (c *Interface) newConn(host string, ownPipe, farPipe net.Conn) *virtualConn {
 	conn := &virtualConn{Conn: ownPipe, networkInterface: c, route: networkRoute{c.host, host}, farPipe: farPipe, segments: make(chan streamSegment, maxSegmentsInTransit)}
 	conn.lifetime, conn.endLifetime = context.WithCancel(c.lifetime)
 	context.AfterFunc(conn.lifetime, func() { ownPipe.Close() })
@@ -203,7 +209,7 @@ const maxSegmentsInTransit = 4096
 // virtualConn is one end of a connection. It reads from a pipe, which the other end fills.
 type virtualConn struct {
 	net.Conn
-	networkInterface *networkInterface
+	networkInterface *Interface
 	route            networkRoute // to the other end
 	segments         chan streamSegment
 	farPipe          net.Conn // from which the other end reads
@@ -269,7 +275,7 @@ func (c *virtualConn) deliver(s streamSegment) {
 
 // virtualListener accepts the connections to one address.
 type virtualListener struct {
-	networkInterface *networkInterface
+	networkInterface *Interface
 	addr             hostAddress
 	acceptQueue      chan net.Conn
 	lifetime         context.Context

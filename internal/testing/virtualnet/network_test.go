@@ -1,4 +1,4 @@
-package virtual
+package virtualnet
 
 import (
 	"errors"
@@ -7,16 +7,17 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // wire creates a network with one connection from a to b.
-func wire(t *testing.T) (n *virtualNetwork, a, b *networkInterface, near, far net.Conn) {
+func wire(t *testing.T) (n *Network, a, b *Interface, near, far net.Conn) {
 	t.Helper()
-	n = newVirtualNetwork()
-	t.Cleanup(n.closeNetwork)
-	a, b = n.attachHost("a"), n.attachHost("b")
-	l := b.listen("b:1")
+	n = New(1)
+	t.Cleanup(n.Close)
+	a, b = n.AttachHost("a"), n.AttachHost("b")
+	l := b.Listen("b:1")
 	var accepted sync.WaitGroup
 	accepted.Go(func() {
 		var err error
@@ -24,7 +25,7 @@ func wire(t *testing.T) (n *virtualNetwork, a, b *networkInterface, near, far ne
 			t.Error(err)
 		}
 	})
-	near, err := a.dial(t.Context(), "b:1")
+	near, err := a.Dial(t.Context(), "b:1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +52,7 @@ func receive(t *testing.T, c net.Conn, count int) (string, time.Duration) {
 }
 
 func TestNetworkDeliversInOrder(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, _, _, near, far := wire(t)
 		for _, text := range []string{"one ", "two ", "three"} {
 			send(t, near, text)
@@ -67,9 +68,9 @@ func TestNetworkDeliversInOrder(t *testing.T) {
 }
 
 func TestNetworkDelaysDataOverACutRoute(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, _, near, far := wire(t)
-		n.setCondition("a", "b", routeCondition{isCut: true})
+		n.SetCondition("a", "b", RouteCondition{IsCut: true})
 		send(t, near, "held")
 		near.Close()
 		send(t, far, "the other direction works")
@@ -82,7 +83,7 @@ func TestNetworkDelaysDataOverACutRoute(t *testing.T) {
 		if err := far.SetReadDeadline(time.Time{}); err != nil {
 			t.Fatal(err)
 		}
-		n.healRoutes()
+		n.HealRoutes()
 		if got, took := receive(t, far, 4); got != "held" || took > 0 {
 			t.Errorf("after it was healed: %q after %v", got, took)
 		}
@@ -93,11 +94,11 @@ func TestNetworkDelaysDataOverACutRoute(t *testing.T) {
 }
 
 func TestNetworkOverASlowRoute(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, _, near, far := wire(t)
-		n.setCondition("a", "b", routeCondition{extraDelay: time.Second})
+		n.SetCondition("a", "b", RouteCondition{ExtraDelay: time.Second})
 		send(t, near, "slow")
-		n.setCondition("a", "b", routeCondition{})
+		n.SetCondition("a", "b", RouteCondition{})
 		send(t, near, "fast")
 		if got, took := receive(t, far, 8); got != "slowfast" || took < time.Second || took > 2*time.Second+maxLatency {
 			t.Errorf("got %q after %v", got, took)
@@ -106,11 +107,11 @@ func TestNetworkOverASlowRoute(t *testing.T) {
 }
 
 func TestNetworkAfterAKill(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, a, b, near, far := wire(t)
 		const sent = "sent before the kill"
 		send(t, far, sent)
-		b.detachHost(false)
+		b.DetachHost(false)
 		if _, err := far.Write([]byte("sent after the kill")); err == nil {
 			t.Error("a dead process can send")
 		}
@@ -120,10 +121,10 @@ func TestNetworkAfterAKill(t *testing.T) {
 		if _, err := near.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("the other end sees %v", err)
 		}
-		if _, err := a.dial(t.Context(), "b:1"); !errors.Is(err, errRefused) {
+		if _, err := a.Dial(t.Context(), "b:1"); !errors.Is(err, errRefused) {
 			t.Errorf("a new connection: %v", err)
 		}
-		if _, err := b.dial(t.Context(), "a:1"); err == nil {
+		if _, err := b.Dial(t.Context(), "a:1"); err == nil {
 			t.Error("a dead process can dial")
 		}
 	})
@@ -132,17 +133,17 @@ func TestNetworkAfterAKill(t *testing.T) {
 // After a power loss the peer of a connection gets no sign, until the host is attached
 // again and does not know the connection.
 func TestNetworkAfterAPowerLoss(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, a, b, near, far := wire(t)
 		send(t, far, "on its way, and lost")
-		b.detachHost(true)
+		b.DetachHost(true)
 		began := time.Now()
 		dialed := make(chan error, 1)
 		go func() {
-			_, err := a.dial(t.Context(), "b:1")
+			_, err := a.Dial(t.Context(), "b:1")
 			dialed <- err
 		}()
-		time.AfterFunc(time.Minute, func() { n.attachHost("b") })
+		time.AfterFunc(time.Minute, func() { n.AttachHost("b") })
 		send(t, near, "to a node without power")
 		time.Sleep(time.Second)
 		send(t, near, "to a node without power")
