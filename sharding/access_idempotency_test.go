@@ -16,6 +16,10 @@ import (
 )
 
 func TestRetryOfARotationAtAnotherNode(t *testing.T) {
+	inBubble(t, testRetryOfARotationAtAnotherNode)
+}
+
+func testRetryOfARotationAtAnotherNode(t *testing.T) {
 	nodes := startNodes(t, 3)
 	mustChangeAccess(t, nodes, 0, access.Change{Secure: true})
 	awaitTopologyThat(t, nodes, "encrypted, with idempotency keys", func(t *routing.Topology) bool {

@@ -41,6 +41,10 @@ func mustChangeAccess(t *testing.T, nodes []*Node, by int, c access.Change) {
 }
 
 func TestEveryNodeFollowsTheAccessPolicy(t *testing.T) {
+	inBubble(t, testEveryNodeFollowsTheAccessPolicy)
+}
+
+func testEveryNodeFollowsTheAccessPolicy(t *testing.T) {
 	nodes := startNodes(t, 3)
 	may := func(n *Node, text string, need access.Need) bool {
 		p, err := n.AccessPolicy(t.Context())
@@ -84,7 +88,10 @@ func TestEveryNodeFollowsTheAccessPolicy(t *testing.T) {
 
 // A node that does not answer is not in the list of nodes that follow a revocation.
 func TestRevocationNamesTheNodesThatFollowIt(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testRevocationNamesTheNodesThatFollowIt)
+}
+
+func testRevocationNamesTheNodesThatFollowIt(t *testing.T) {
 	nodes := startNodes(t, 3)
 	_, token := testToken(1, "ci", "read")
 	mustChangeAccess(t, nodes, 0, access.Change{NewToken: token})
@@ -105,6 +112,10 @@ func TestRevocationNamesTheNodesThatFollowIt(t *testing.T) {
 }
 
 func TestNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
+	inBubble(t, testNewClusterIsSecuredFromItsFirstEntry)
+}
+
+func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 	l := listen(t)
 	c := testConfig(t, "n1", l, memstore.New())
 	c.Cluster.InitialMembers = []routing.Member{{Name: "n1", PeerAddr: l.Addr().String()}}

@@ -16,6 +16,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus/storage"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -39,7 +40,9 @@ func pair(n *Node, number int) (id lease.ID, locks []*leasepb.LockRequest, err e
 // of them completely or not at all (S5), and all that were acknowledged before it began
 // and not released (S4). A cluster restored from it keeps their tokens, and grants
 // greater ones (S2).
-func TestBackupUnderMultiLocks(t *testing.T) {
+func TestBackupUnderMultiLocks(t *testing.T) { inBubble(t, testBackupUnderMultiLocks) }
+
+func testBackupUnderMultiLocks(t *testing.T) {
 	nodes := startNodes(t, 3)
 	kept := make(map[lease.ID][]*leasepb.LockRequest)
 	for i := range 20 {
@@ -54,13 +57,14 @@ func TestBackupUnderMultiLocks(t *testing.T) {
 	var left atomic.Int64 // leases that the load does not end
 	for c := range 8 {
 		load.Go(func() {
+			random := rand.New(rand.NewPCG(soak.Seed(1), uint64(c)))
 			for i := 1000 * (c + 1); stop.Err() == nil; i++ {
 				id, _, err := pair(nodes[i%3], i)
 				if err != nil {
 					t.Error(err)
 					return
 				}
-				if rand.IntN(2) == 0 {
+				if random.IntN(2) == 0 {
 					left.Add(1)
 					continue
 				}
@@ -110,19 +114,13 @@ func TestBackupUnderMultiLocks(t *testing.T) {
 	}
 }
 
-// mustBackUp repeats the backup if the machine is too busy for the groups to take their
-// snapshots in time.
 func mustBackUp(t *testing.T, n *Node) (write func(io.Writer) error) {
 	t.Helper()
-	for began := time.Now(); ; {
-		write, err := n.StartBackup(t.Context())
-		if err == nil {
-			return write
-		}
-		if unavailable := (*api.UnavailableError)(nil); !errors.As(err, &unavailable) || time.Since(began) > 30*time.Second {
-			t.Fatal(err)
-		}
+	write, err := n.StartBackup(t.Context())
+	if err != nil {
+		t.Fatal(err)
 	}
+	return write
 }
 
 // restoredConfig returns the configuration of a restored cluster's first node.
@@ -139,6 +137,10 @@ func restoredConfig(t *testing.T, disk vfs.FS, dir string) Config {
 
 // S1: locks that were granted after the backup may still be held when the cluster is restored.
 func TestRestoredBackupWithAGrantPause(t *testing.T) {
+	inBubble(t, testRestoredBackupWithAGrantPause)
+}
+
+func testRestoredBackupWithAGrantPause(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	if err := n.countTTL(t.Context(), time.Hour); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,9 @@ import (
 
 // Nodes without a replica of the group return the same events as the others, and answer
 // blocking reads.
-func TestNodesWithoutAReplica(t *testing.T) {
+func TestNodesWithoutAReplica(t *testing.T) { inBubble(t, testNodesWithoutAReplica) }
+
+func testNodesWithoutAReplica(t *testing.T) {
 	nodes := startReplicas(t, 3, 1)
 	group := nodes[0].core.Topology().Ring.GroupForHash(lease.HashNamespace("jobs"))
 	var told [3][]string

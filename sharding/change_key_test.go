@@ -9,6 +9,10 @@ import (
 
 // A retry finds its change under the hashes that any release has stored.
 func TestRetriedChangeIsFoundAfterAnUpgrade(t *testing.T) {
+	inBubble(t, testRetriedChangeIsFoundAfterAnUpgrade)
+}
+
+func testRetriedChangeIsFoundAfterAnUpgrade(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	queue := func(add int, key *leasepb.IdempotencyKey) (string, error) {
 		return n.QueueChange(t.Context(), api.ChangeRequest{Kind: api.AddGroups, Add: add}, key)

@@ -130,7 +130,10 @@ func (keptStore) Close() error { return nil }
 // although its own topology does not have it. It can, as raft ids only grow, and learns
 // the new topology from it.
 func TestNodeThatWasDownWhileAnotherJoined(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testNodeThatWasDownWhileAnotherJoined)
+}
+
+func testNodeThatWasDownWhileAnotherJoined(t *testing.T) {
 	var members []routing.Member
 	var ls []net.Listener
 	for i := range 4 {
@@ -170,11 +173,7 @@ func TestNodeThatWasDownWhileAnotherJoined(t *testing.T) {
 	if err := n1.TransferLeadership(context.Background(), 0, "n4"); err != nil {
 		t.Fatal(err)
 	}
-	l3, err := net.Listen("tcp", members[2].PeerAddr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n3 = open("n3", l3, st3, false)
+	n3 = open("n3", hostOf(t).Listen(members[2].PeerAddr), st3, false)
 	defer n3.Close()
 	within(t, 15*time.Second, "n3 accepts the leader that it does not know yet", func() bool {
 		known := n3.core.Topology()
@@ -184,6 +183,10 @@ func TestNodeThatWasDownWhileAnotherJoined(t *testing.T) {
 
 // A drained node leads no group afterwards, and the plan names the next leaders.
 func TestPlanOfADrainNamesTheNextLeaders(t *testing.T) {
+	inBubble(t, testPlanOfADrainNamesTheNextLeaders)
+}
+
+func testPlanOfADrainNamesTheNextLeaders(t *testing.T) {
 	nodes := startNodes(t, 3)
 	if err := nodes[0].TransferLeadership(t.Context(), 1, "n2"); err != nil {
 		t.Fatal(err)

@@ -44,7 +44,7 @@ func stopNode(t *testing.T, n *Node) {
 	}
 }
 
-// eventually fails the test if a condition does not hold within ten seconds.
+// eventually fails the test if a condition does not hold within ten seconds of virtual time.
 func eventually(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	within(t, 10*time.Second, what, so)
@@ -81,7 +81,7 @@ func TestQueueKeepsItsOrderWhenTheLeaderGoes(t *testing.T) {
 		},
 		"stopped without a hand-over": func(*testing.T, *Node) {},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			nodes := startNodes(t, 3)
 			leader, other := leaderOf(t, nodes, "jobs")
 			held, err := other.ExecuteCommand(t.Context(), oneShot("jobs", "l", time.Minute, 0))
@@ -139,7 +139,9 @@ func TestQueueKeepsItsOrderWhenTheLeaderGoes(t *testing.T) {
 
 // After the leader has died, the next one answers a keepalive with the full TTL, and an
 // acquire with the existing grant.
-func TestLeasesOutliveTheirLeader(t *testing.T) {
+func TestLeasesOutliveTheirLeader(t *testing.T) { inBubble(t, testLeasesOutliveTheirLeader) }
+
+func testLeasesOutliveTheirLeader(t *testing.T) {
 	nodes := startNodes(t, 3)
 	leader, other := leaderOf(t, nodes, "jobs")
 	r, err := other.ExecuteCommand(t.Context(), oneShot("jobs", "l", time.Minute, 0))
@@ -165,6 +167,10 @@ func TestLeasesOutliveTheirLeader(t *testing.T) {
 
 // A client that loses its lock when a read fails, such as Consul's, keeps it while its node is replaced.
 func TestBlockingReadAnswersWhenItsNodeStops(t *testing.T) {
+	inBubble(t, testBlockingReadAnswersWhenItsNodeStops)
+}
+
+func testBlockingReadAnswersWhenItsNodeStops(t *testing.T) {
 	nodes := startNodes(t, 3)
 	leader, other := leaderOf(t, nodes, "jobs")
 	held, err := other.ExecuteCommand(t.Context(), oneShot("jobs", "l", time.Minute, 0))
@@ -197,6 +203,10 @@ func TestBlockingReadAnswersWhenItsNodeStops(t *testing.T) {
 }
 
 func TestBlockingReadAnswersWhenTheLockChanges(t *testing.T) {
+	inBubble(t, testBlockingReadAnswersWhenTheLockChanges)
+}
+
+func testBlockingReadAnswersWhenTheLockChanges(t *testing.T) {
 	nodes := startNodes(t, 3)
 	_, other := leaderOf(t, nodes, "jobs")
 	held, err := other.ExecuteCommand(t.Context(), oneShot("jobs", "l", time.Minute, 0))
@@ -231,7 +241,9 @@ func TestBlockingReadAnswersWhenTheLockChanges(t *testing.T) {
 	}
 }
 
-func TestStaleReadHasItsAge(t *testing.T) {
+func TestStaleReadHasItsAge(t *testing.T) { inBubble(t, testStaleReadHasItsAge) }
+
+func testStaleReadHasItsAge(t *testing.T) {
 	for _, n := range startNodes(t, 3) {
 		state, staleFor, err := n.ReadLock(t.Context(), api.LockRead{Namespace: "jobs", Lock: "l", Stale: true})
 		if err != nil || staleFor < 0 || staleFor > 5*time.Second {
@@ -242,6 +254,10 @@ func TestStaleReadHasItsAge(t *testing.T) {
 
 // A follower applies an entry after its leader has answered the client, who may know the index already.
 func TestEventsUntilAnIndexAreComplete(t *testing.T) {
+	inBubble(t, testEventsUntilAnIndexAreComplete)
+}
+
+func testEventsUntilAnIndexAreComplete(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for i := range 100 {
 		r, err := nodes[0].ExecuteCommand(t.Context(), oneShot("jobs", fmt.Sprint(i), time.Minute, 0))
@@ -268,7 +284,9 @@ func TestEventsUntilAnIndexAreComplete(t *testing.T) {
 	}
 }
 
-func TestEventsAreTheSameOnEveryNode(t *testing.T) {
+func TestEventsAreTheSameOnEveryNode(t *testing.T) { inBubble(t, testEventsAreTheSameOnEveryNode) }
+
+func testEventsAreTheSameOnEveryNode(t *testing.T) {
 	nodes := startNodes(t, 3)
 	var told [3][]string
 	ctx, cancel := context.WithCancel(t.Context())
@@ -313,6 +331,10 @@ func TestEventsAreTheSameOnEveryNode(t *testing.T) {
 }
 
 func TestIdleEventStreamSendsHeartbeats(t *testing.T) {
+	inBubble(t, testIdleEventStreamSendsHeartbeats)
+}
+
+func testIdleEventStreamSendsHeartbeats(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -336,7 +358,9 @@ func TestIdleEventStreamSendsHeartbeats(t *testing.T) {
 }
 
 // Lists have one order over all groups, page by page.
-func TestPagesOverAllGroups(t *testing.T) {
+func TestPagesOverAllGroups(t *testing.T) { inBubble(t, testPagesOverAllGroups) }
+
+func testPagesOverAllGroups(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	var want []string
 	for i := range 25 {
@@ -383,7 +407,9 @@ func TestPagesOverAllGroups(t *testing.T) {
 }
 
 // A node that restarts stays in its cluster, even if its flags name other members.
-func TestStoredClusterWins(t *testing.T) {
+func TestStoredClusterWins(t *testing.T) { inBubble(t, testStoredClusterWins) }
+
+func testStoredClusterWins(t *testing.T) {
 	nodes := startNodes(t, 1)
 	before := nodes[0].core.AdoptedTopology.Current()
 	if _, _, err := LoadMembership(nodes[0].cfg.Store, []routing.Member{{Name: "other"}, {Name: "n1"}}, false); err == nil {
@@ -398,7 +424,9 @@ func TestStoredClusterWins(t *testing.T) {
 	}
 }
 
-func TestEveryNodeKnowsEveryAddress(t *testing.T) {
+func TestEveryNodeKnowsEveryAddress(t *testing.T) { inBubble(t, testEveryNodeKnowsEveryAddress) }
+
+func testEveryNodeKnowsEveryAddress(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for _, n := range nodes {
 		eventually(t, "all addresses", func() bool {
@@ -411,7 +439,9 @@ func TestEveryNodeKnowsEveryAddress(t *testing.T) {
 	}
 }
 
-func TestStoppedNodeIsUnavailable(t *testing.T) {
+func TestStoppedNodeIsUnavailable(t *testing.T) { inBubble(t, testStoppedNodeIsUnavailable) }
+
+func testStoppedNodeIsUnavailable(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	stopNode(t, n)
 	_, err := n.ExecuteCommand(t.Context(), oneShot("jobs", "l", time.Minute, 0))

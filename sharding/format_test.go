@@ -9,7 +9,9 @@ import (
 
 // Every node stores the cluster's format with its data, and registers its version and
 // format.
-func TestNodesPublishTheirVersion(t *testing.T) {
+func TestNodesPublishTheirVersion(t *testing.T) { inBubble(t, testNodesPublishTheirVersion) }
+
+func testNodesPublishTheirVersion(t *testing.T) {
 	nodes := startNodes(t, 3)
 	for _, n := range nodes {
 		for {

@@ -33,8 +33,9 @@ func TestFoundersOfAResetGroup(t *testing.T) {
 }
 
 // R26: the new group is closed for the longest TTL, also if this node has not heard of that yet.
-func TestResetCountsTheNewestTTL(t *testing.T) {
-	t.Parallel()
+func TestResetCountsTheNewestTTL(t *testing.T) { inBubble(t, testResetCountsTheNewestTTL) }
+
+func testResetCountsTheNewestTTL(t *testing.T) {
 	nodes := startReplicas(t, 3, 1)
 	lost := nodes[0].core.Topology().Group(1).Replicas[0]
 	n := nodes[lost%3] // another one

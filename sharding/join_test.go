@@ -88,8 +88,7 @@ var errKilled = errors.New("the process was killed")
 func TestNewcomerIsKilledBeforeEachWrite(t *testing.T) {
 	const tries = 12 // more than a node writes before it has joined
 	for allowed := range tries {
-		t.Run(fmt.Sprintf("after %d writes", allowed), func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, fmt.Sprintf("after %d writes", allowed), func(t *testing.T) {
 			first := startSecuredNode(t)
 			text := invite(t, first, "n2", 1)
 			store, writes := memstore.New(), atomic.Int32{}
@@ -132,7 +131,10 @@ func joinAgain(t *testing.T, first *Node, store storage.Store, invitation string
 
 // A process can be killed after the cluster has added it and before the answer arrives.
 func TestNewcomerDoesNotHearTheAnswer(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testNewcomerDoesNotHearTheAnswer)
+}
+
+func testNewcomerDoesNotHearTheAnswer(t *testing.T) {
 	first := startSecuredNode(t)
 	text, store := invite(t, first, "n2", 1), memstore.New()
 	if _, err := askToJoin(t, first, store, "n2", text); err != nil {
@@ -144,7 +146,7 @@ func TestNewcomerDoesNotHearTheAnswer(t *testing.T) {
 // askToJoin sends the request of a process, and does not store the answer.
 func askToJoin(t *testing.T, of *Node, store storage.Store, name, invitation string) (*shardpb.JoinReply, error) {
 	t.Helper()
-	me := &shardpb.Node{Name: name, Listen: "rest", PeerListen: "127.0.0.1:1"}
+	me := &shardpb.Node{Name: name, Listen: "rest", PeerListen: "nowhere:1"}
 	request, err := NewJoinRequest(store, rand.Reader, me, invitation)
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +157,7 @@ func askToJoin(t *testing.T, of *Node, store storage.Store, name, invitation str
 func sendJoinRequest(t *testing.T, to *Node, request []byte) (*shardpb.JoinReply, error) {
 	t.Helper()
 	certificates := transport.CertificatesToJoin(pki.HashKey(to.core.Topology().Authorities[0].Certificate))
-	answer, err := transport.SendJoinRequest(t.Context(), nil, certificates, to.cfg.Hello.PeerListen, request)
+	answer, err := transport.SendJoinRequest(t.Context(), dialer(t), certificates, to.cfg.Hello.PeerListen, request)
 	reply := &shardpb.JoinReply{}
 	return reply, errors.Join(err, proto.Unmarshal(answer, reply))
 }
@@ -164,25 +166,29 @@ func sendJoinRequest(t *testing.T, to *Node, request []byte) (*shardpb.JoinReply
 // learns what to do.
 func TestTwoProcessesUseOneInvitation(t *testing.T) {
 	for invited, names := range map[string][2]string{"n2": {"n2", "n2"}, "db-*": {"db-1", "db-2"}} {
-		first := startSecuredNode(t)
-		text := invite(t, first, invited, 1)
-		refusals := make(chan error, len(names))
-		for _, name := range names {
-			go func() {
-				_, err := askToJoin(t, first, memstore.New(), name, text)
-				refusals <- err
-			}()
-		}
-		a, b := <-refusals, <-refusals
-		if refusal := cmp.Or(a, b); a != nil && b != nil || refusal == nil || !strings.Contains(refusal.Error(), "the invitation was used or has expired: make another one with lockd access invite ") {
-			t.Errorf("%v: %v and %v", names, a, b)
-		}
-		awaitTopologyThat(t, []*Node{first}, "one with two nodes", func(t *routing.Topology) bool { return len(t.Nodes) == 2 })
+		runInBubble(t, invited, func(t *testing.T) {
+			first := startSecuredNode(t)
+			text := invite(t, first, invited, 1)
+			refusals := make(chan error, len(names))
+			for _, name := range names {
+				go func() {
+					_, err := askToJoin(t, first, memstore.New(), name, text)
+					refusals <- err
+				}()
+			}
+			a, b := <-refusals, <-refusals
+			if refusal := cmp.Or(a, b); a != nil && b != nil || refusal == nil || !strings.Contains(refusal.Error(), "the invitation was used or has expired: make another one with lockd access invite ") {
+				t.Errorf("%v: %v and %v", names, a, b)
+			}
+			awaitTopologyThat(t, []*Node{first}, "one with two nodes", func(t *routing.Topology) bool { return len(t.Nodes) == 2 })
+		})
 	}
 }
 
 // Processes that were not invited cannot make the cluster write anything.
-func TestStrangersCauseNoWrites(t *testing.T) {
+func TestStrangersCauseNoWrites(t *testing.T) { inBubble(t, testStrangersCauseNoWrites) }
+
+func testStrangersCauseNoWrites(t *testing.T) {
 	first := startSecuredNode(t)
 	text := invite(t, first, "n2", 1)
 	badKey := shardpb.MustMarshal(&shardpb.JoinRequest{Node: &shardpb.Node{Name: "n2", Nonce: []byte("no key"), Format: lease.Format}, Invitation: text})
@@ -261,7 +267,10 @@ func (r *recorder) serve(config *tls.Config) {
 // A server gets nothing of the invitation unless it proves that it has a certificate of the
 // authority that the invitation names. The certificate of that authority is no secret.
 func TestInvitationIsSentToItsClusterOnly(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testInvitationIsSentToItsClusterOnly)
+}
+
+func testInvitationIsSentToItsClusterOnly(t *testing.T) {
 	first := startSecuredNode(t)
 	text := invite(t, first, "n2", 1)
 	_, secret, _ := strings.Cut(strings.TrimPrefix(text, "lockdj_"), "_")
@@ -295,41 +304,39 @@ func TestInvitationIsSentToItsClusterOnly(t *testing.T) {
 		{"with ours and its own", &tls.Certificate{Certificate: append(chain, ours), PrivateKey: key}, advice},
 		{"a node's certificate without its key", &tls.Certificate{Certificate: own.Certificate, PrivateKey: key}, "invalid signature"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			r := &recorder{Listener: listen(t), ended: make(chan struct{}, 1000)}
-			defer r.Close()
-			var config *tls.Config
-			if tt.certificate != nil {
-				config = &tls.Config{Certificates: []tls.Certificate{*tt.certificate}, NextProtos: []string{"h2"}}
+		r := &recorder{Listener: listen(t), ended: make(chan struct{}, 1000)}
+		defer r.Close()
+		var config *tls.Config
+		if tt.certificate != nil {
+			config = &tls.Config{Certificates: []tls.Certificate{*tt.certificate}, NextProtos: []string{"h2"}}
+		}
+		go r.serve(config)
+		ctx, cancel := context.WithCancel(t.Context())
+		c := joinConfig(t, "n2", memstore.New(), r.Addr().String(), text)
+		var log strings.Builder // only Open writes to it
+		c.Logger = zerolog.New(&log)
+		joined := make(chan error, 1)
+		go func() {
+			_, err := Open(ctx, c)
+			joined <- err
+		}()
+		for range 2 {
+			select {
+			case <-r.ended:
+			case <-time.After(5 * time.Second): // the node has not noticed
 			}
-			go r.serve(config)
-			ctx, cancel := context.WithCancel(t.Context())
-			c := joinConfig(t, "n2", memstore.New(), r.Addr().String(), text)
-			var log strings.Builder // only Open writes to it
-			c.Logger = zerolog.New(&log)
-			joined := make(chan error, 1)
-			go func() {
-				_, err := Open(ctx, c)
-				joined <- err
-			}()
-			for range 2 {
-				select {
-				case <-r.ended:
-				case <-time.After(5 * time.Second): // the node has not noticed
-				}
-			}
-			cancel()
-			if err := <-joined; err == nil {
-				t.Error("the node has joined")
-			}
-			if !strings.Contains(log.String(), tt.logged) {
-				t.Errorf("the log does not contain %q: %s", tt.logged, log.String())
-			}
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			if received := r.received.Bytes(); len(received) == 0 || bytes.Contains(received, []byte(secret)) || bytes.Contains(received, []byte("HTTP/2")) {
-				t.Errorf("the server got %q", received)
-			}
-		})
+		}
+		cancel()
+		if err := <-joined; err == nil {
+			t.Errorf("%s: the node has joined", tt.name)
+		}
+		if !strings.Contains(log.String(), tt.logged) {
+			t.Errorf("%s: the log does not contain %q: %s", tt.name, tt.logged, log.String())
+		}
+		r.mu.Lock()
+		if received := r.received.Bytes(); len(received) == 0 || bytes.Contains(received, []byte(secret)) || bytes.Contains(received, []byte("HTTP/2")) {
+			t.Errorf("%s: the server got %q", tt.name, received)
+		}
+		r.mu.Unlock()
 	}
 }

@@ -57,7 +57,7 @@ func addGroups(t *testing.T, n *Node, count int) {
 // first copy found nothing, and after the namespaces have been spread over other groups.
 func TestR8LateCopyOfAReleaseEndsNoNewerGrant(t *testing.T) {
 	for _, form := range []string{"all", "list"} {
-		t.Run(form, func(t *testing.T) {
+		runInBubble(t, form, func(t *testing.T) {
 			n := startNodes(t, 1)[0]
 			id := leaseIn(t, n, "home")
 			var locks, listed, want []string
@@ -96,6 +96,10 @@ func TestR8LateCopyOfAReleaseEndsNoNewerGrant(t *testing.T) {
 }
 
 func TestR8LateCopyOfAReleaseThatCancelledAWait(t *testing.T) {
+	inBubble(t, testR8LateCopyOfAReleaseThatCancelledAWait)
+}
+
+func testR8LateCopyOfAReleaseThatCancelledAWait(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	namespaces := inGroups(t, n)
 	for _, isMulti := range []bool{false, true} {
@@ -120,6 +124,10 @@ func TestR8LateCopyOfAReleaseThatCancelledAWait(t *testing.T) {
 }
 
 func TestR8RefusedReleaseIsNotRemembered(t *testing.T) {
+	inBubble(t, testR8RefusedReleaseIsNotRemembered)
+}
+
+func testR8RefusedReleaseIsNotRemembered(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	namespaces := inGroups(t, n)
 	id, lock := leaseIn(t, n, namespaces[0]), namespaces[1]+"/x"

@@ -68,7 +68,9 @@ func TestLeaseKeysAfterARestore(t *testing.T) {
 	}
 }
 
-func TestGraceIsAtLeastTheLongestTTL(t *testing.T) {
+func TestGraceIsAtLeastTheLongestTTL(t *testing.T) { inBubble(t, testGraceIsAtLeastTheLongestTTL) }
+
+func testGraceIsAtLeastTheLongestTTL(t *testing.T) {
 	nodes := startNodes(t, 3)
 	var longest lease.ID
 	for i, ttl := range []time.Duration{time.Second * 30, time.Hour, time.Minute} {

@@ -11,6 +11,10 @@ import (
 // No lease has a longer TTL than the system group knows, and requests with a TTL as before write
 // nothing there.
 func TestLongestTTLIsKnownBeforeTheLease(t *testing.T) {
+	inBubble(t, testLongestTTLIsKnownBeforeTheLease)
+}
+
+func testLongestTTLIsKnownBeforeTheLease(t *testing.T) {
 	nodes := startNodes(t, 3)
 	create := func(n *Node, ttl time.Duration) lease.ID {
 		t.Helper()
@@ -54,6 +58,10 @@ func TestLongestTTLIsKnownBeforeTheLease(t *testing.T) {
 
 // The lock-delay of a lease follows also after a TTL that it got later.
 func TestChangedTTLCountsWithLockDelay(t *testing.T) {
+	inBubble(t, testChangedTTLCountsWithLockDelay)
+}
+
+func testChangedTTLCountsWithLockDelay(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	id := n.core.NewLeaseID("jobs")
 	if _, err := n.ExecuteCommand(t.Context(), &leasepb.Command{Op: &leasepb.Command_CreateLease{CreateLease: &leasepb.CreateLease{
@@ -69,7 +77,9 @@ func TestChangedTTLCountsWithLockDelay(t *testing.T) {
 
 // The bound cannot grow beyond its last step. So a lease with the longest TTL and a lock-delay, such as a
 // session of Consul without a TTL, does not need the system group.
-func TestLongestTTLIsNotCountedAgain(t *testing.T) {
+func TestLongestTTLIsNotCountedAgain(t *testing.T) { inBubble(t, testLongestTTLIsNotCountedAgain) }
+
+func testLongestTTLIsNotCountedAgain(t *testing.T) {
 	w := newWorld(t, step{})
 	topology := *w.router.core.Topology()
 	topology.LongestTTL = 24 * time.Hour

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"testing"
@@ -89,6 +88,10 @@ func isEncrypted(t *routing.Topology) bool { return t.IsEncrypted }
 
 // A cluster gets certificates, and another authority, while clients use it.
 func TestOpenClusterGetsCertificatesUnderLoad(t *testing.T) {
+	inBubble(t, testOpenClusterGetsCertificatesUnderLoad)
+}
+
+func testOpenClusterGetsCertificatesUnderLoad(t *testing.T) {
 	nodes := startNodes(t, 3)
 	stop := startLoad(nodes)
 	_, admin := testToken(1, "admin", "admin")
@@ -101,15 +104,15 @@ func TestOpenClusterGetsCertificatesUnderLoad(t *testing.T) {
 	})
 	stop(t)
 	for _, n := range nodes {
-		if err := sendPlainText(n.cfg.Hello.PeerListen); err == nil {
+		if err := sendPlainText(t, n.cfg.Hello.PeerListen); err == nil {
 			t.Errorf("%s answers without TLS", n.cfg.Name)
 		}
 	}
 }
 
 // sendPlainText returns an error if a node ends a connection without TLS.
-func sendPlainText(addr string) error {
-	conn, err := net.Dial("tcp", addr)
+func sendPlainText(t *testing.T, addr string) error {
+	conn, err := hostOf(t).Dial(t.Context(), addr)
 	if err != nil {
 		return err
 	}
@@ -129,6 +132,10 @@ func sendPlainText(addr string) error {
 
 // Certificates are renewed long before they expire, and no request notices.
 func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
+	inBubble(t, testCertificatesAreRenewedUnderLoad)
+}
+
+func testCertificatesAreRenewedUnderLoad(t *testing.T) {
 	const lifetime = 3 * time.Second
 	nodes := startConfigured(t, 3, func(c *Config) { c.Certificate.Lifetime = lifetime })
 	_, admin := testToken(1, "admin", "admin")
@@ -156,6 +163,10 @@ func TestCertificatesAreRenewedUnderLoad(t *testing.T) {
 
 // A node that was off for longer than its certificate is valid signs itself a new one.
 func TestExpiredCertificateIsReplacedAtTheStart(t *testing.T) {
+	inBubble(t, testExpiredCertificateIsReplacedAtTheStart)
+}
+
+func testExpiredCertificateIsReplacedAtTheStart(t *testing.T) {
 	l, store := listen(t), keptStore{memstore.New()}
 	open := func(lifetime time.Duration) *Node {
 		c := testConfig(t, "n1", l, store)
@@ -183,6 +194,10 @@ func TestExpiredCertificateIsReplacedAtTheStart(t *testing.T) {
 // A node with the operator's certificates ignores one that the cluster's authority has issued
 // before, such as that of a restored backup.
 func TestOwnCertificatesReplaceIssuedOnes(t *testing.T) {
+	inBubble(t, testOwnCertificatesReplaceIssuedOnes)
+}
+
+func testOwnCertificatesReplaceIssuedOnes(t *testing.T) {
 	store := memstore.New()
 	private, _, err := createNodeKey()
 	if err != nil {

@@ -20,26 +20,17 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// startNodes runs a cluster in this process, with TCP connections and stores in memory. It
+// startNodes runs a cluster in this process, with stores in memory. It
 // returns when the cluster serves requests.
 func startNodes(t testing.TB, count int) []*Node { return startReplicas(t, count, 0) }
-
-// listen returns a listener on a free port.
-func listen(t testing.TB) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
 
 // testConfig returns the settings of a node with short timeouts.
 func testConfig(t testing.TB, name string, l net.Listener, store storage.Store) Config {
 	return Config{
 		Name: name, Cluster: systemgroup.Config{GroupCount: 2}, Listener: l, Hello: transport.Hello{Listen: "rest-of-" + name, PeerListen: l.Addr().String(), Version: "test"}, Store: store,
 		Heartbeat: 20 * time.Millisecond, ElectionTimeout: 200 * time.Millisecond, SnapshotBytes: 1 << 20,
-		Fatal: func(err error) { t.Errorf("%s: %v", name, err) }, Logger: zerolog.Nop(),
+		Dialer: dialer(t),
+		Fatal:  func(err error) { t.Errorf("%s: %v", name, err) }, Logger: zerolog.Nop(),
 	}
 }
 
@@ -110,7 +101,7 @@ func release(of *leasepb.Grant) *leasepb.Command {
 
 func TestClusterServesFromEveryNode(t *testing.T) {
 	for _, count := range []int{1, 3} {
-		t.Run(fmt.Sprintf("%d nodes", count), func(t *testing.T) {
+		runInBubble(t, fmt.Sprintf("%d nodes", count), func(t *testing.T) {
 			nodes := startNodes(t, count)
 			var last uint64
 			for i := range 4 * count {
@@ -143,7 +134,9 @@ func TestClusterServesFromEveryNode(t *testing.T) {
 	}
 }
 
-func TestLeaseExpires(t *testing.T) {
+func TestLeaseExpires(t *testing.T) { inBubble(t, testLeaseExpires) }
+
+func testLeaseExpires(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	if _, err := n.ExecuteCommand(t.Context(), oneShot("jobs", "nightly", 100*time.Millisecond, 0)); err != nil {
 		t.Fatal(err)

@@ -2,7 +2,6 @@ package sharding
 
 import (
 	"context"
-	"errors"
 	"io"
 	"iter"
 	"reflect"
@@ -88,8 +87,7 @@ func openMember(t *testing.T, others ...routing.Member) *Node {
 // The only other member never starts, so the node stays as it is right after Open: without a topology.
 func TestNoMethodPanicsWithoutATopology(t *testing.T) {
 	for method := range reflect.TypeFor[*Node]().Methods() {
-		t.Run(method.Name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, method.Name, func(t *testing.T) {
 			silent := listen(t)
 			n := openMember(t, routing.Member{Name: "n2", PeerAddr: silent.Addr().String()})
 			defer silent.Close()
@@ -101,11 +99,12 @@ func TestNoMethodPanicsWithoutATopology(t *testing.T) {
 }
 
 func TestMethodWaitsForTheFirstTopology(t *testing.T) {
+	inBubble(t, testMethodWaitsForTheFirstTopology)
+}
+
+func testMethodWaitsForTheFirstTopology(t *testing.T) {
 	n := openMember(t)
 	location, err := n.LocateNamespace(t.Context(), "jobs")
-	for errors.Is(err, routing.ErrNoCluster) { // on a slow machine
-		location, err = n.LocateNamespace(t.Context(), "jobs")
-	}
 	if err != nil || location.Group == 0 {
 		t.Errorf("got %+v, %v", location, err)
 	}

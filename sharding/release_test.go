@@ -40,6 +40,10 @@ func allOf(namespaces []string, lock string) *leasepb.Command {
 // A client may end its lease as soon as it has received its locks, before their groups have
 // applied the commit. The answer lists all locks nevertheless.
 func TestEndOfALeaseReleasesNewGrants(t *testing.T) {
+	inBubble(t, testEndOfALeaseReleasesNewGrants)
+}
+
+func testEndOfALeaseReleasesNewGrants(t *testing.T) {
 	nodes := startNodes(t, 3)
 	namespaces := inGroups(t, nodes[0])
 	for i := range 100 {
@@ -73,6 +77,10 @@ func TestEndOfALeaseReleasesNewGrants(t *testing.T) {
 
 // The same holds for a release of all locks of a lease.
 func TestReleaseOfAllReleasesNewGrants(t *testing.T) {
+	inBubble(t, testReleaseOfAllReleasesNewGrants)
+}
+
+func testReleaseOfAllReleasesNewGrants(t *testing.T) {
 	nodes := startNodes(t, 3)
 	namespaces := inGroups(t, nodes[0])
 	for i := range 100 {
@@ -151,6 +159,10 @@ func waits(t *testing.T, n *Node, of []byte, wait time.Duration, locks ...string
 
 // R10: a released lock is free, even if a transaction of the lease relied on holding it.
 func TestR10ReleaseOfALockThatAMultilockNeeds(t *testing.T) {
+	inBubble(t, testR10ReleaseOfALockThatAMultilockNeeds)
+}
+
+func testR10ReleaseOfALockThatAMultilockNeeds(t *testing.T) {
 	nodes := startNodes(t, 3)
 	n := nodes[0]
 	namespaces := inGroups(t, n)
@@ -179,7 +191,9 @@ func TestR10ReleaseOfALockThatAMultilockNeeds(t *testing.T) {
 
 // A late release with the token of an earlier grant does not cancel the lease's present
 // request, in any group.
-func TestLateReleaseOfAnEarlierGrant(t *testing.T) {
+func TestLateReleaseOfAnEarlierGrant(t *testing.T) { inBubble(t, testLateReleaseOfAnEarlierGrant) }
+
+func testLateReleaseOfAnEarlierGrant(t *testing.T) {
 	nodes := startNodes(t, 3)
 	n := nodes[0]
 	namespaces := inGroups(t, n)
@@ -204,6 +218,10 @@ func TestLateReleaseOfAnEarlierGrant(t *testing.T) {
 
 // A release of several locks of another group fails with ErrNotHolder if the lease holds none of them.
 func TestReleaseOfSeveralThatAreNotHeld(t *testing.T) {
+	inBubble(t, testReleaseOfSeveralThatAreNotHeld)
+}
+
+func testReleaseOfSeveralThatAreNotHeld(t *testing.T) {
 	nodes := startNodes(t, 1)
 	n := nodes[0]
 	namespaces := inGroups(t, n)

@@ -14,7 +14,9 @@ func aKey(n byte) *leasepb.IdempotencyKey {
 
 // R8: each group stores its part of a release under the idempotency key, and a repeated
 // release gets the same answer.
-func TestR8ReleaseOfAllUnderAKey(t *testing.T) {
+func TestR8ReleaseOfAllUnderAKey(t *testing.T) { inBubble(t, testR8ReleaseOfAllUnderAKey) }
+
+func testR8ReleaseOfAllUnderAKey(t *testing.T) {
 	nodes := startNodes(t, 3)
 	n := nodes[0]
 	namespaces := inGroups(t, n)

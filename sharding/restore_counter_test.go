@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -83,7 +84,12 @@ func TestResetCounterWithAWrongClock(t *testing.T) {
 // S2: every token of a lock is greater than all before, over random backups, restores and resets, some of them only
 // microseconds apart. The history begins under an earlier release, whose own tokens may go back.
 func TestS2TokensGrowOverRestoresAndResets(t *testing.T) {
-	for seed := range uint64(100) {
+	runs := soak.Size[uint64](100, 1_000)
+	if testing.Short() {
+		runs = 5
+	}
+	for i := range runs {
+		seed := soak.Seed(0) + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			h := &tokenHistory{t: t, random: rand.New(rand.NewPCG(seed, 0)), now: testToday}
 			for i := range h.groups {

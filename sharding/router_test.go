@@ -15,6 +15,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
@@ -205,6 +206,10 @@ func withLease(wait time.Duration) *leasepb.Command {
 }
 
 func TestRequestGoesToTheLeaderWithItsTerm(t *testing.T) {
+	inBubble(t, testRequestGoesToTheLeaderWithItsTerm)
+}
+
+func testRequestGoesToTheLeaderWithItsTerm(t *testing.T) {
 	for _, leader := range []consensus.NodeID{here, there} {
 		w := newWorld(t, step{})
 		w.leads(leader, 5)
@@ -219,7 +224,9 @@ func TestRequestGoesToTheLeaderWithItsTerm(t *testing.T) {
 	}
 }
 
-func TestRefusalsAreErrors(t *testing.T) {
+func TestRefusalsAreErrors(t *testing.T) { inBubble(t, testRefusalsAreErrors) }
+
+func testRefusalsAreErrors(t *testing.T) {
 	w := newWorld(t, step{code: leasepb.Code_LOCK_HELD}, step{code: leasepb.Code_LEASE_NOT_FOUND})
 	var held *lease.LockHeldError
 	if _, err := w.do(oneShot("jobs", "l", time.Minute, 0)); !errors.As(err, &held) {
@@ -234,7 +241,7 @@ func TestRequestCertainlyNotDoneIsRepeatedAtTheNextLeader(t *testing.T) {
 	for name, refusal := range map[string]error{
 		"not leader": notLeader(0, 5), "unreachable": consensus.ErrUnreachable, "no group": consensus.ErrNoGroup, "stopping": consensus.ErrStopped,
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			w := newWorld(t)
 			w.script = []step{{err: refusal, then: func() { w.leads(here, 6) }}, {}}
 			if _, err := w.do(oneShot("jobs", "l", time.Minute, 0)); err != nil {
@@ -246,6 +253,10 @@ func TestRequestCertainlyNotDoneIsRepeatedAtTheNextLeader(t *testing.T) {
 }
 
 func TestHintOfANewerLeaderIsFollowed(t *testing.T) {
+	inBubble(t, testHintOfANewerLeaderIsFollowed)
+}
+
+func testHintOfANewerLeaderIsFollowed(t *testing.T) {
 	w := newWorld(t, step{err: notLeader(3, 7)}, step{})
 	if _, err := w.do(oneShot("jobs", "l", time.Minute, 0)); err != nil {
 		t.Fatal(err)
@@ -283,6 +294,10 @@ func TestNoLeaderIsUnavailableInTime(t *testing.T) {
 }
 
 func TestOverloadedIsUnavailableAtOnce(t *testing.T) {
+	inBubble(t, testOverloadedIsUnavailableAtOnce)
+}
+
+func testOverloadedIsUnavailableAtOnce(t *testing.T) {
 	w := newWorld(t, step{err: consensus.ErrOverloaded})
 	_, err := w.do(oneShot("jobs", "l", time.Minute, 0))
 	if !errors.As(err, new(*api.UnavailableError)) {
@@ -297,7 +312,7 @@ func TestRepeatedOneShotJoinsTheExistingRequest(t *testing.T) {
 	for name, unknown := range map[string]error{
 		"outcome unknown": consensus.ErrOutcomeUnknown, "link lost": consensus.ErrLinkLost, "queued": routing.ErrLeaderChanged,
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			w := newWorld(t)
 			w.script = []step{{err: unknown, then: func() { w.leads(here, 6) }}, {}}
 			if _, err := w.do(oneShot("jobs", "l", time.Minute, time.Minute)); err != nil {
@@ -343,7 +358,7 @@ func TestUnknownOutcomes(t *testing.T) {
 		"force-release with a token":      force(7),
 		"force-release without a token":   force(0),
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			w := newWorld(t)
 			w.script = []step{{err: consensus.ErrOutcomeUnknown, then: func() { w.leads(here, 6) }}, {}}
 			if _, err := w.do(cmd); errors.Is(err, api.ErrOutcomeUnknown) || len(w.asked) != 2 {
@@ -380,7 +395,7 @@ func (w *world) noLeaseMadeTwice() {
 // After any sequence of failures, a router has created no lease id twice, has counted the
 // sends of one request, and answers in time.
 func TestRandomFailures(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(1)
 	r := rand.New(rand.NewPCG(seed, 2))
 	failures := []error{
 		notLeader(0, 5), notLeader(there, 9), consensus.ErrUnreachable, consensus.ErrLinkLost, consensus.ErrOutcomeUnknown, routing.ErrLeaderChanged, consensus.ErrStopped,
@@ -667,6 +682,10 @@ func TestFirstGroupOfACommand(t *testing.T) {
 
 // The Cancel must name the attempt that may be in the queue, and not a later one.
 func TestAbandonCancelsTheQueuedAttempt(t *testing.T) {
+	inBubble(t, testAbandonCancelsTheQueuedAttempt)
+}
+
+func testAbandonCancelsTheQueuedAttempt(t *testing.T) {
 	ctx, gone := context.WithCancel(t.Context())
 	w := newWorld(t)
 	w.script = []step{
@@ -715,6 +734,10 @@ func TestBlockingLocks(t *testing.T) {
 
 // If a part of a grant has ended before its client was told, the rest is taken back.
 func TestRefusalEndsWhatAnEarlierAttemptMayHold(t *testing.T) {
+	inBubble(t, testRefusalEndsWhatAnEarlierAttemptMayHold)
+}
+
+func testRefusalEndsWhatAnEarlierAttemptMayHold(t *testing.T) {
 	w := newWorld(t)
 	w.script = []step{
 		{err: routing.ErrLeaderChanged, then: func() { w.leads(there, 6) }},

@@ -13,8 +13,9 @@ import (
 
 // Three leases wait for each other, over three namespaces in two groups. Each node tells so,
 // and knows the last sign of life of all holders, wherever their leases have their home.
-func TestDeadlockOverSeveralGroups(t *testing.T) {
-	t.Parallel()
+func TestDeadlockOverSeveralGroups(t *testing.T) { inBubble(t, testDeadlockOverSeveralGroups) }
+
+func testDeadlockOverSeveralGroups(t *testing.T) {
 	nodes := startNodes(t, 3)
 	began := time.Now()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -76,8 +77,9 @@ func TestDeadlockOverSeveralGroups(t *testing.T) {
 }
 
 // A group that does not answer does not hide the waits of the others.
-func TestWaitsWithoutAllGroups(t *testing.T) {
-	t.Parallel()
+func TestWaitsWithoutAllGroups(t *testing.T) { inBubble(t, testWaitsWithoutAllGroups) }
+
+func testWaitsWithoutAllGroups(t *testing.T) {
 	nodes := startReplicas(t, 3, 1)
 	if v, more, err := nodes[0].ListWaits(t.Context(), 10); err != nil || more || len(v.MissingGroups) > 0 || v.Waits == nil {
 		t.Fatalf("%+v %t %v", v, more, err)

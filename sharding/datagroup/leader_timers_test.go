@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 )
 
@@ -176,7 +177,7 @@ func TestRemainingTimeExcludesTheGracePeriod(t *testing.T) {
 
 // The heap must agree with a plain list after any sequence of operations.
 func TestTimersAgreeWithAList(t *testing.T) {
-	seed := rand.Uint64()
+	seed := soak.Seed(1)
 	r := rand.New(rand.NewPCG(seed, 1))
 	all, list := &leaderTimers{}, map[int]time.Duration{}
 	now := time.Duration(0)

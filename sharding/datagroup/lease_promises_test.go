@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
@@ -137,7 +138,12 @@ func (k *promiseKeeper) step() {
 // No lease ends before the time that an answer has promised, whatever the order in which its leader
 // proposes checkpoints, changes of the TTL and its end, and applies them around cancelled moves.
 func TestS3PromisesAreKept(t *testing.T) {
-	for seed := range uint64(3000) {
+	runs := soak.Size[uint64](3000, 30_000)
+	if testing.Short() {
+		runs = 100
+	}
+	for i := range runs {
+		seed := soak.Seed(0) + i
 		k := &promiseKeeper{rig: newRig(t), rng: rand.New(rand.NewPCG(seed, 0)), promisedUntil: make(map[int]time.Duration), acquires: make(map[*reply]int)}
 		k.run(seed)
 	}

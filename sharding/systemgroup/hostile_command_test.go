@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"lockd/consensus"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -74,7 +75,12 @@ func randomValue(rng *rand.Rand, f protoreflect.FieldDescriptor, empty protorefl
 // A node can send any command to the leader of the system group. None that the leader
 // accepts may end a replica: it would end again at each start.
 func TestNoCommandEndsTheSystemGroup(t *testing.T) {
-	for seed := range uint64(3000) {
+	runs := soak.Size[uint64](3000, 30_000)
+	if testing.Short() {
+		runs = 100
+	}
+	for i := range runs {
+		seed := soak.Seed(0) + i
 		besetSystem(t, seed)
 	}
 }
