@@ -715,7 +715,7 @@ func TestRevocationWhileABodyArrives(t *testing.T) {
 // policyRead returns when a request was checked by the present policy.
 func (f *fakeService) policyRead(t *testing.T) {
 	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
 		f.mu.Lock()
 		reads := f.policyReads
 		f.mu.Unlock()

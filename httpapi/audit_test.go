@@ -9,8 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/rs/zerolog"
 
@@ -113,6 +115,12 @@ func (f *auditFile) fillDisk() {
 	f.replaceBy(func(path string) error { return os.Symlink("/dev/full", path) })
 }
 
+// inBubble makes a test run in virtual time, which stands still during a system call. So the audit log never gives up
+// on a line because the machine or its disk is busy.
+func inBubble(test func(*testing.T)) func(*testing.T) {
+	return func(t *testing.T) { synctest.Test(t, test) }
+}
+
 // Each request that needs force, operate, backup or admin is in the audit log before it can
 // have an effect. If it cannot be written there, it has none.
 func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
@@ -120,7 +128,7 @@ func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
 		if !slices.Contains([]string{"force", "operate", "backup", "admin"}, string(rt.needs)) {
 			continue
 		}
-		t.Run(rt.method+" "+rt.path, func(t *testing.T) {
+		t.Run(rt.method+" "+rt.path, inBubble(func(t *testing.T) {
 			file := openAuditFile(t)
 			defer file.Close()
 			changes := 0
@@ -130,9 +138,9 @@ func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
 					t.Errorf("before the change, the audit log has %v", lines)
 				}
 			}}
-			n := start(t, svc, file.use)
+			n := prepare(t, svc, file.use)
 			e := examples[rt.method+" "+rt.path]
-			if a := n.ask(rt.method, e.path, e.body, "X-Request-Id", "r-1"); a.status >= 300 {
+			if a := n.call(rt.method, e.path, e.body, "X-Request-Id", "r-1"); a.status >= 300 {
 				t.Fatalf("%d %s", a.status, a.text)
 			}
 			if changes == 0 && rt.needs != access.Admin {
@@ -154,39 +162,46 @@ func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
 
 			file.fillDisk()
 			changes = 0
-			refusal := n.ask(rt.method, e.path, e.body).wantProblem(http.StatusServiceUnavailable, "unavailable")
+			refusal := n.call(rt.method, e.path, e.body).wantProblem(http.StatusServiceUnavailable, "unavailable")
 			if detail := refusal["detail"].(string); !strings.Contains(detail, "no space left") || changes > 0 {
 				t.Errorf("with a full disk: %d changes, %s", changes, detail)
 			}
-		})
+		}))
 	}
 }
 
 // While the disk of the audit log hangs, locks are taken and other requests refused.
 func TestLocksDoNotWaitForTheAuditLog(t *testing.T) {
+	synctest.Test(t, testLocksDoNotWaitForTheAuditLog)
+}
+
+func testLocksDoNotWaitForTheAuditLog(t *testing.T) {
 	file := openAuditFile(t)
 	text, token := tokenFor(1, "ci", "lock:jobs", "backup")
-	n := start(t, &fakeService{policy: policyOf(token)}, file.use)
+	n := prepare(t, &fakeService{policy: policyOf(token)}, file.use)
 	file.replaceBy(func(path string) error { return syscall.Mkfifo(path, 0o600) })
 	pipe, err := os.OpenFile(file.path, os.O_RDWR|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+	var draining sync.WaitGroup
+	defer draining.Wait()
 	defer pipe.Close()
+	defer file.Close()          // writes the count of refusals, so the pipe must still be read
 	for full := false; !full; { // one byte at a time, so that no space is left
 		_, err := syscall.Write(int(pipe.Fd()), []byte{0})
 		full = err == syscall.EAGAIN
 	}
 	waiting := make(chan int, 1)
-	go func() { waiting <- n.ask("GET", "/v1/cluster/backup", "", bearer(text)...).status }()
-	n.ask("POST", acquirePath, "", bearer(text)...).wantStatus(http.StatusOK)
-	n.ask("POST", "/v1/namespaces/other/locks/a/acquire", "", bearer(text)...).wantProblem(http.StatusForbidden, "forbidden")
+	go func() { waiting <- n.call("GET", "/v1/cluster/backup", "", bearer(text)...).status }()
+	n.call("POST", acquirePath, "", bearer(text)...).wantStatus(http.StatusOK)
+	n.call("POST", "/v1/namespaces/other/locks/a/acquire", "", bearer(text)...).wantProblem(http.StatusForbidden, "forbidden")
 	select {
 	case status := <-waiting:
 		t.Fatalf("the backup did not wait: %d", status)
 	default:
 	}
-	go io.Copy(io.Discard, pipe)
+	draining.Go(func() { io.Copy(io.Discard, pipe) })                 // until the pipe is closed
 	if status := <-waiting; status != http.StatusServiceUnavailable { // a pipe cannot be synced
 		t.Errorf("the backup ended with %d", status)
 	}

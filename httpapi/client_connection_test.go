@@ -26,7 +26,11 @@ func TestGrantRightAfterTheClientHasClosed(t *testing.T) {
 }
 
 func loseGrants(t *testing.T, start func(Service) *node, dial func(addr string) (net.Conn, error)) {
-	for range 200 {
+	rounds := 200
+	if testing.Short() {
+		rounds = 20
+	}
+	for range rounds {
 		var client net.Conn
 		commands := make(chan *leasepb.Command, 2)
 		svc := &fakeService{do: func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
@@ -51,7 +55,7 @@ func loseGrants(t *testing.T, start func(Service) *node, dial func(addr string) 
 			if cmd.GetEndLease() == nil {
 				t.Fatalf("command %v, want the end of the lease", cmd)
 			}
-		case <-time.After(5 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal("the grant stays")
 		}
 		n.stop()

@@ -131,6 +131,17 @@ func (n *node) ask(method, path, body string, headers ...string) *answered {
 	return &answered{n.t, res.StatusCode, res.Header, string(text)}
 }
 
+// call is ask without a socket, for tests in virtual time. The server need not listen.
+func (n *node) call(method, path, body string, headers ...string) *answered {
+	r, w := localRequest(method, path, body), httptest.NewRecorder()
+	r.RemoteAddr = "127.0.0.1:1234"
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Add(headers[i], headers[i+1])
+	}
+	n.server.Handler().ServeHTTP(w, r)
+	return &answered{n.t, w.Code, w.Header(), w.Body.String()}
+}
+
 func (n *node) open(ctx context.Context, method, path, body string, headers ...string) *http.Response {
 	n.t.Helper()
 	r, err := http.NewRequestWithContext(ctx, method, n.http.URL+path, strings.NewReader(body))
