@@ -195,13 +195,16 @@ func (r *benchRun) runPhases(ctx context.Context, c Config) (before, after resou
 		return before, after, err
 	}
 	r.currentPhase.Store(phaseMeasuring)
-	if err := sleepWithContext(ctx, c.Duration); err != nil {
+	if err := sleepWhileMeasuring(ctx, c.Duration); err != nil {
 		return before, after, err
 	}
 	r.currentPhase.Store(phaseOver)
 	after, err = readUsage(c.ServerPIDs)
 	return before, after, err
 }
+
+// sleepWhileMeasuring lasts as long as phaseMeasuring. Tests extend it until the clients have done some work.
+var sleepWhileMeasuring = sleepWithContext
 
 // sleepWithContext waits for d, or returns an error if ctx ends before.
 func sleepWithContext(ctx context.Context, d time.Duration) error {

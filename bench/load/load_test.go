@@ -5,10 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +19,24 @@ import (
 	"lockd/internal/testing/proc"
 )
 
+// served counts the requests to all servers of the tests, which therefore do not run in parallel.
+var served atomic.Int64
+
+// On a busy machine, the clients of a short run may do nothing. So each run measures until there were enough requests
+// for one of eight clients to begin and complete a pair.
+func init() {
+	sleepWhileMeasuring = func(ctx context.Context, d time.Duration) error {
+		enough := served.Load() + 40
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		err := sleepWithContext(ctx, d)
+		for err == nil && served.Load() < enough {
+			err = sleepWithContext(ctx, time.Millisecond)
+		}
+		return err
+	}
+}
+
 // noopAddr returns the address of a server that grants every request.
 func noopAddr(t *testing.T) string {
 	t.Helper()
@@ -27,40 +45,27 @@ func noopAddr(t *testing.T) string {
 
 func addrOf(t *testing.T, h http.Handler) string {
 	t.Helper()
-	server := httptest.NewServer(h)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		served.Add(1)
+		h.ServeHTTP(w, r)
+	}))
 	t.Cleanup(server.Close)
 	return server.Listener.Addr().String()
 }
 
 func short(workload string, clients int, addrs ...string) Config {
-	return Config{Addrs: addrs, Workload: workload, ClientCount: clients, Duration: 30 * time.Millisecond}
-}
-
-// runUntilCounted repeats the run with a longer duration until each operation was
-// measured at least once. On a busy machine, a short run may measure none.
-func runUntilCounted(t *testing.T, cfg Config) *Report {
-	t.Helper()
-	for {
-		reports, err := Run(context.Background(), cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(reports) != 1 {
-			t.Fatalf("%d reports", len(reports))
-		}
-		idle := func(op OperationStats) bool { return op.Count == 0 }
-		if !slices.ContainsFunc(reports[0].Operations, idle) || cfg.Duration > 4*time.Second {
-			return reports[0]
-		}
-		cfg.Duration *= 2
-	}
+	return Config{Addrs: addrs, Workload: workload, ClientCount: clients, Duration: 10 * time.Millisecond}
 }
 
 func TestEveryWorkloadCounts(t *testing.T) {
 	addr := noopAddr(t)
 	for _, workload := range Workloads() {
 		t.Run(workload, func(t *testing.T) {
-			r := runUntilCounted(t, short(workload, 3, addr, addr))
+			reports, err := Run(t.Context(), short(workload, 3, addr, addr))
+			if err != nil || len(reports) != 1 {
+				t.Fatalf("%d reports, %v", len(reports), err)
+			}
+			r := reports[0]
 			for _, op := range r.Operations {
 				if op.Count == 0 || op.PerSecond <= 0 || op.P50 <= 0 || op.P50 > op.P99 || op.P99 > op.Max {
 					t.Errorf("%+v", op)
@@ -83,6 +88,7 @@ func TestEveryWorkloadCounts(t *testing.T) {
 func TestMeasurePairs(t *testing.T) {
 	calls := 0
 	everySecondFails := func(context.Context) error {
+		served.Add(1)
 		if calls++; calls%2 == 0 {
 			return errors.New("refused")
 		}
@@ -98,11 +104,23 @@ func TestMeasurePairs(t *testing.T) {
 	}
 }
 
-// The no-op server grants contended locks to all clients at once, which the clients must
-// notice.
+// The clients must notice that a server grants contended locks to all of them. Whether two of them overlap is up to the
+// scheduler, so all grants also have the same token.
 func TestContendFindsLostExclusions(t *testing.T) {
+	server := noop.New()
+	var grants atomic.Int64
+	addr := addrOf(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/v1/multilock/acquire":
+			fmt.Fprintf(w, `{"lease":"%d","grants":[{"token":1},{"token":1}]}`, grants.Add(1))
+		case strings.HasSuffix(r.URL.Path, "/acquire"):
+			fmt.Fprintf(w, `{"lease":"%d","token":1}`, grants.Add(1))
+		default:
+			server.ServeHTTP(w, r)
+		}
+	}))
 	for _, workload := range []string{"contend", "multilock-contend"} {
-		reports, err := Run(context.Background(), short(workload, 8, noopAddr(t)))
+		reports, err := Run(context.Background(), short(workload, 8, addr))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -256,17 +274,23 @@ func TestLostLeaseIsReplaced(t *testing.T) {
 }
 
 func TestNoServer(t *testing.T) {
-	if _, err := Run(context.Background(), short("pair", 2, proc.FreeAddress(t))); err == nil {
+	if _, err := Run(context.Background(), short("pair", 2, proc.RefusingAddress(t))); err == nil {
 		t.Error("no error without a server")
 	}
 }
 
 func TestRunEndsWithItsContext(t *testing.T) {
-	addr := noopAddr(t)
 	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	server := noop.New()
+	addr := addrOf(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/acquire") {
+			cancel()
+		}
+		server.ServeHTTP(w, r)
+	}))
 	c := short("pair", 2, addr)
 	c.Duration = time.Hour
-	time.AfterFunc(10*time.Millisecond, cancel)
 	if _, err := Run(ctx, c); !errors.Is(err, context.Canceled) {
 		t.Errorf("err = %v", err)
 	}

@@ -148,11 +148,9 @@ func TestTokensOfAMultilockGrow(t *testing.T) {
 	}
 }
 
-// honest is a server that grants a contended lock to one client at a time. It delays each
-// response to a grant by delay.
+// honest is a server that grants a contended lock to one client at a time.
 type honest struct {
 	http.Handler // for all other requests
-	delay        time.Duration
 
 	mu    sync.Mutex
 	freed *sync.Cond
@@ -160,8 +158,8 @@ type honest struct {
 	last  int
 }
 
-func newHonest(delay time.Duration) *honest {
-	s := &honest{Handler: noop.New(), delay: delay, held: map[string]string{}}
+func newHonest() *honest {
+	s := &honest{Handler: noop.New(), held: map[string]string{}}
 	s.freed = sync.NewCond(&s.mu)
 	return s
 }
@@ -175,9 +173,6 @@ func (s *honest) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := json.NewDecoder(r.Body).Decode(&a); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
-	}
-	if r.URL.Path == "/v1/multilock/acquire" {
-		<-time.After(s.delay)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -202,7 +197,7 @@ func (s *honest) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestContendedPairsAreHeldByOneAtATime(t *testing.T) {
-	reports, err := Run(context.Background(), short("multilock-contend", 8, addrOf(t, newHonest(0))))
+	reports, err := Run(context.Background(), short("multilock-contend", 8, addrOf(t, newHonest())))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,12 +211,26 @@ func TestContendedPairsAreHeldByOneAtATime(t *testing.T) {
 }
 
 func TestWaitLongerThanTheRunCounts(t *testing.T) {
-	delay := 100 * time.Millisecond
-	reports, err := Run(context.Background(), short("multilock-contend", 2, addrOf(t, newHonest(delay))))
-	if err != nil {
+	const delay = 10 * time.Millisecond
+	run, server := &benchRun{workloadKind: workloads["multilock-contend"]}, newHonest()
+	addr := addrOf(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/multilock/acquire" {
+			run.currentPhase.Store(phaseOver)
+			time.Sleep(delay)
+		}
+		server.ServeHTTP(w, r)
+	}))
+	c := newBenchClient(run, 0, []string{addr})
+	defer c.connection.close()
+	run.clients = []*benchClient{c}
+	if err := c.prepareWorkload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if r := reports[0]; r.Operations[0].Count != 0 || r.Fairness.LongestWaitMillis < toMillis(float64(delay)) {
+	before := resourceUsage{measuredAt: time.Now()}
+	run.currentPhase.Store(phaseMeasuring)
+	c.runWorkload(t.Context())
+	r := newReport(short("multilock-contend", 1, addr), "all", run, before, resourceUsage{measuredAt: time.Now()})
+	if r.Operations[0].Count != 0 || r.Fairness.LongestWaitMillis < toMillis(float64(delay)) {
 		t.Errorf("%d grants in time, longest wait %v ms", r.Operations[0].Count, r.Fairness.LongestWaitMillis)
 	}
 }
