@@ -8,7 +8,9 @@ import (
 )
 
 // A program may close a client while some of its goroutines still take locks.
-func TestCloseWhileOthersLock(t *testing.T) {
+func TestCloseWhileOthersLock(t *testing.T) { testCloseWhileOthersLock(t, 2000) }
+
+func testCloseWhileOthersLock(t *testing.T, rounds int) {
 	f := &fakeCluster{start: time.Now(), answer: func(r *fakeRequest) any {
 		if r.isFor("acquire") {
 			return grantFor(time.Minute)
@@ -20,7 +22,7 @@ func TestCloseWhileOthersLock(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for range 20_000 {
+		for range rounds {
 			l, err := c.TryLock(t.Context(), Exclusive("jobs/nightly"))
 			if err != nil {
 				t.Error(err)

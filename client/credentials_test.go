@@ -62,9 +62,10 @@ func TestCredentialsFromEnvironment(t *testing.T) {
 	t.Setenv("LOCKD_CACERT", "")
 	c = New()
 	defer c.Close()
-	began := time.Now()
-	if err := c.Do(t.Context(), Request{Path: "/"}, nil); err == nil || !strings.Contains(err.Error(), "LOCKD_CACERT") || time.Since(began) > changeTimeout/2 {
-		t.Errorf("after %v: %v", time.Since(began), err)
+	calls := 0
+	c.ObserveCall = func(Call) { calls++ }
+	if err := c.Do(t.Context(), Request{Path: "/"}, nil); err == nil || !strings.Contains(err.Error(), "LOCKD_CACERT") || calls != 1 {
+		t.Errorf("after %d requests: %v", calls, err)
 	}
 
 	for name, wrong := range map[string]Credentials{

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
@@ -22,6 +23,7 @@ type brittleListener struct {
 	net.Listener
 	accepted atomic.Int64
 	dead     atomic.Int64 // connections up to this number deliver nothing any more
+	lost     atomic.Int64 // requests without TLS that were sent over dead connections
 }
 
 // Accept implements net.Listener.
@@ -43,6 +45,9 @@ func (c *brittleConn) Read(b []byte) (int, error) {
 		if err != nil || c.number > c.listener.dead.Load() {
 			return n, err
 		}
+		if bytes.HasPrefix(b[:n], []byte("POST ")) {
+			c.listener.lost.Add(1)
+		}
 	}
 }
 
@@ -54,7 +59,8 @@ func TestDeadConnections(t *testing.T) {
 
 func testDeadConnections(t *testing.T, isTLS bool) {
 	t.Parallel()
-	const lockCount, ttl = 20, 3 * time.Second
+	// The TTL sets the pace of the keepalives. The server promises more, so that a busy machine loses no lock.
+	const lockCount, ttl, promised = 20, 1500 * time.Millisecond, time.Minute
 	var acquires sync.WaitGroup
 	acquires.Add(lockCount)
 	listener := &brittleListener{}
@@ -67,9 +73,9 @@ func testDeadConnections(t *testing.T, isTLS bool) {
 		case request.isFor("acquire"):
 			acquires.Done()
 			acquires.Wait() // so that the client has several connections
-			answer = grantFor(ttl)
+			answer = grantFor(promised)
 		case request.isFor("keepalive"):
-			answer = renewAll(request, ttl)
+			answer = renewAll(request, promised)
 			if listener.dead.Load() > 0 {
 				select {
 				case renewed <- struct{}{}:
@@ -116,5 +122,8 @@ func testDeadConnections(t *testing.T, isTLS bool) {
 	case <-renewed:
 	case <-l.Context().Done():
 		t.Errorf("the lock was not renewed over a new connection: %v", l.Unlock())
+	}
+	if lost := listener.lost.Load(); lost > renewTimeouts/2 {
+		t.Errorf("the client has tried %d dead connections, which takes too much of a TTL", lost)
 	}
 }

@@ -4,22 +4,18 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 )
 
 // The examples talk to a process of lockd. Package lockdtest would be simpler, but then
 // every module that imports package client would have the server's modules in its go.sum.
 
-// TestMain sets LOCKD_ADDR to a proxy that starts a node with the first request.
+// TestMain sets LOCKD_ADDR to a node that is ready. It is built before the tests, because with a cold cache that
+// takes longer than the examples wait for a response.
 func TestMain(m *testing.M) {
 	os.Exit(runWithNode(m))
 }
@@ -27,29 +23,19 @@ func TestMain(m *testing.M) {
 func runWithNode(m *testing.M) int {
 	node := &nodeProcess{}
 	defer node.stop()
-	proxy := httptest.NewServer(node)
-	defer proxy.Close()
-	os.Setenv("LOCKD_ADDR", proxy.URL)
+	if err := node.start(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	os.Setenv("LOCKD_ADDR", node.url)
 	return m.Run()
 }
 
 // nodeProcess is a node with its data in a temporary directory.
 type nodeProcess struct {
-	startOnce sync.Once
-	dir       string
-	command   *exec.Cmd
-	proxy     http.Handler
-	err       error
-}
-
-// ServeHTTP implements http.Handler.
-func (n *nodeProcess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	n.startOnce.Do(func() { n.err = n.start() })
-	if n.err != nil {
-		http.Error(w, n.err.Error(), http.StatusNotImplemented) // a client does not repeat that
-		return
-	}
-	n.proxy.ServeHTTP(w, r)
+	dir     string
+	command *exec.Cmd
+	url     string
 }
 
 func (n *nodeProcess) start() (err error) {
@@ -61,7 +47,8 @@ func (n *nodeProcess) start() (err error) {
 	if output, err := exec.Command("go", "run", "-exec", "cp", "lockd/cmd/lockd", binary).CombinedOutput(); err != nil {
 		return fmt.Errorf("build lockd: %w: %s", err, output)
 	}
-	n.command = exec.Command(binary, "serve", "--data-dir", filepath.Join(n.dir, "data"), "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0")
+	n.command = exec.Command(binary, "serve", "--data-dir", filepath.Join(n.dir, "data"),
+		"--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--heartbeat=20ms", "--election=100ms")
 	n.command.Env = []string{} // LOCKD_ADDR is none of its settings
 	stdout, err := n.command.StdoutPipe()
 	if err != nil {
@@ -71,16 +58,16 @@ func (n *nodeProcess) start() (err error) {
 		return err
 	}
 	// "lockd n1 serves http://127.0.0.1:8080"
-	line, err := bufio.NewReader(stdout).ReadString('\n')
+	lines := bufio.NewReader(stdout)
+	line, err := lines.ReadString('\n')
 	_, address, found := strings.Cut(strings.TrimSpace(line), " serves ")
 	if !found {
 		return errors.Join(fmt.Errorf("lockd has printed %q", line), err)
 	}
-	target, err := url.Parse(address)
-	if err != nil {
-		return err
+	n.url = address
+	if _, err := lines.ReadString('\n'); err != nil { // the example request, which the node prints when it is ready
+		return fmt.Errorf("wait until lockd is ready: %w", err)
 	}
-	n.proxy = httputil.NewSingleHostReverseProxy(target)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"lockd/client/fence"
@@ -143,8 +144,13 @@ func (s *slowStore) Advance(ctx context.Context, lock string, token uint64) (boo
 	return s.Memory.Advance(ctx, lock, token)
 }
 
+var draws atomic.Uint64
+
+// draw returns the next number below n of a fixed sequence. It has no mutex, which would order the goroutines.
+func draw(n int) int { return rand.New(rand.NewPCG(1, draws.Add(1))).IntN(n) }
+
 func pause() {
-	for range rand.N(100) {
+	for range draw(100) {
 		runtime.Gosched()
 	}
 }
@@ -172,7 +178,7 @@ func TestHandlersRunInTheOrderOfTheirTokens(t *testing.T) {
 	for i := range 2000 {
 		clients.Go(func() {
 			pause()
-			token := uint64(i/20 + rand.N(5) + 1)
+			token := uint64(i/20 + draw(5) + 1)
 			if status, text := send(h, []string{"/a", "/b"}[i%2], token); status != http.StatusOK && status != http.StatusPreconditionFailed {
 				t.Errorf("status %d, %s", status, text)
 			}

@@ -17,6 +17,7 @@ import (
 
 // Two clusters with the same settings have different ids, and refuse each other's requests.
 func TestRequestForAnotherCluster(t *testing.T) {
+	t.Parallel()
 	ours, theirs := lockdtest.Start(t).Client(), lockdtest.Start(t).Client()
 	var cluster api.Cluster
 	if err := ours.Do(t.Context(), client.Request{Path: "/v1/cluster"}, &cluster); err != nil {
@@ -40,6 +41,7 @@ func TestRequestForAnotherCluster(t *testing.T) {
 
 // A wait that begins at a hint continues at a configured address as well. It keeps its place.
 func TestWaitAtAHintKeepsItsPlace(t *testing.T) {
+	t.Parallel()
 	node := lockdtest.Start(t)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node.Addr()})
 	var keys atomic.Int64 // requests with an Idempotency-Key at the configured address

@@ -9,6 +9,7 @@ import (
 
 	"lockd/client"
 	"lockd/client/lockdtest"
+	"lockd/internal/testing/soak"
 )
 
 // A lock that is granted just as its client gives up is free soon after, and not only
@@ -16,13 +17,15 @@ import (
 func TestLateGrantIsReleased(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	holder, waiter := node.Client(), node.Client()
-	holder.TTL, waiter.TTL = time.Minute, time.Hour
+	holder, waiter := patientClient(node), patientClient(node)
+	seed := soak.Seed(1)
+	t.Logf("seed %d", seed)
+	random := rand.New(rand.NewPCG(seed, 0))
 	names := [][]client.Want{
 		{client.Exclusive("late/one")},
 		{client.Exclusive("late/one"), client.Exclusive("late/two")},
 	}
-	for i := range 60 {
+	for i := range soak.Size(20, 60) {
 		l := mustLock(t, holder, client.Exclusive("late/one"))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
@@ -34,7 +37,7 @@ func TestLateGrantIsReleased(t *testing.T) {
 			ended <- err
 		}()
 		waitForQueue(t, holder, "late/one")
-		pause := rand.N(2 * time.Millisecond)
+		pause := time.Duration(random.Int64N(int64(2 * time.Millisecond)))
 		time.AfterFunc(pause, cancel)
 		if err := l.Unlock(); err != nil {
 			t.Fatal(err)
@@ -60,8 +63,7 @@ func TestLateGrantIsReleased(t *testing.T) {
 func TestGrantAfterGivingUpIsReleased(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	holder, waiter := node.Client(), node.Client()
-	waiter.TTL = time.Hour
+	holder, waiter := patientClient(node), patientClient(node)
 	l := mustLock(t, holder, client.Exclusive("late/one"))
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)

@@ -1,6 +1,7 @@
 package lockdtest_test
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,12 +12,12 @@ import (
 )
 
 // Twenty workers share five permits, and then six, while they work. There are never more at
-// work than the limit, and in the end as many as the greater one.
+// work than the limit, and in the end there is room for as many as the greater one.
 func TestLimitChangesUnderLoad(t *testing.T) {
 	t.Parallel()
 	const before, after, rounds = 5, 6, 20
-	c := lockdtest.Start(t).Client()
-	var limit, working, most atomic.Int64
+	c := patientClient(lockdtest.Start(t))
+	var limit, working atomic.Int64
 	limit.Store(before)
 	var workers sync.WaitGroup
 	for range 20 {
@@ -35,8 +36,6 @@ func TestLimitChangesUnderLoad(t *testing.T) {
 				if greatest := limit.Load(); now > greatest {
 					t.Errorf("%d at work, the limit is %d", now, greatest)
 				}
-				for seen := most.Load(); now > seen && !most.CompareAndSwap(seen, now); seen = most.Load() {
-				}
 				time.Sleep(2 * time.Millisecond) // the work
 				working.Add(-1)
 				if err := l.Unlock(); err != nil {
@@ -46,7 +45,15 @@ func TestLimitChangesUnderLoad(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	if most.Load() != after {
-		t.Errorf("%d were at work at the same time, not %d", most.Load(), after)
+	// A free lock takes the limit of its next request, so it is filled before the limit is raised.
+	for range before {
+		mustLock(t, c, client.Permit("apis/maps", before))
+	}
+	raised := client.Want{Name: "apis/maps", Mode: client.ModePermit, Permits: 1, Limit: after, Resize: true}
+	if _, err := c.TryLock(t.Context(), raised); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.TryLock(t.Context(), raised); !errors.Is(err, client.ErrHeld) {
+		t.Errorf("a permit beyond the limit: %v", err)
 	}
 }

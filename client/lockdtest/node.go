@@ -137,6 +137,7 @@ func (n *Node) Take(name string) (token uint64) {
 	c := n.Client()
 	c.Owner = "lockdtest.Take"
 	c.MaxWait = startTimeout
+	c.TTL = time.Minute // a busy machine must not lose this lock
 	l, err := c.Lock(context.Background(), client.Exclusive(name))
 	if err != nil {
 		n.t.Fatalf("lockdtest: take %s: %v", name, err)
@@ -151,7 +152,7 @@ func (n *Node) endLeases(name string) int {
 	if err != nil {
 		n.t.Fatal("lockdtest: ", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	// All pages are read first, so that clients which get the lock meanwhile keep it.
 	var holders []*leasepb.Holder

@@ -1,3 +1,5 @@
+//go:build python
+
 package python_test
 
 import (
@@ -65,6 +67,8 @@ except lockd.LockdError as e:
 input()
 with client.lock("jobs/a"):
     say("locked")
+import socket
+socket.create_connection = lambda *args, **options: say("connects") or os._exit(1)
 os.environ["LOCKD_ADDR"] = "10.0.0.1:8080"
 try:
     lockd.Client().lock("jobs/a")

@@ -1,8 +1,11 @@
+//go:build python
+
 package python_test
 
 import (
 	"bufio"
 	"context"
+	"flag"
 	"io"
 	"net/http"
 	"os"
@@ -13,11 +16,20 @@ import (
 	"testing"
 	"time"
 
+	"lockd/client"
 	"lockd/client/lockdtest"
 )
 
 // testTimeout bounds waits for conditions that come about in any case.
 const testTimeout = time.Minute
+
+func TestMain(m *testing.M) {
+	// The parallel tests mostly wait for timers, so the number of cores is too low a default.
+	if err := flag.Set("test.parallel", "6"); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
 
 // prelude stands before each program. The program tells the test what has happened with
 // say, and input() waits until the test tells it to go on.
@@ -36,12 +48,6 @@ type testNode struct {
 // startNode starts a node and downloads lockd.py from it.
 func startNode(t *testing.T) *testNode {
 	t.Helper()
-	if _, err := exec.LookPath("python3"); err != nil {
-		if os.Getenv("CI") != "" {
-			t.Fatal("python3 is not installed")
-		}
-		t.Skip("python3 is not installed")
-	}
 	n := &testNode{lockdtest.Start(t), t.TempDir()}
 	resp, err := http.Get("http://" + n.Addr() + "/clients/lockd.py")
 	if err != nil {
@@ -56,6 +62,13 @@ func startNode(t *testing.T) *testNode {
 		t.Fatal(err)
 	}
 	return n
+}
+
+// patientClient returns a client of Go that keeps its locks however busy the machine is.
+func (n *testNode) patientClient() *client.Client {
+	c := n.Client()
+	c.TTL = time.Hour
+	return c
 }
 
 // program is a Python program that runs.

@@ -1,3 +1,5 @@
+//go:build python
+
 package python_test
 
 import (
@@ -21,7 +23,7 @@ import (
 // waitForQueue returns when so many requests wait for a lock.
 func waitForQueue(t *testing.T, n *testNode, name string, length int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout/2)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for state, err := range n.Client().Watch(ctx, name) {
 		if err != nil {
@@ -212,7 +214,7 @@ with client.lock("jobs/parent") as l:
 func TestWaitingInOrder(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	holder, err := n.Client().Lock(t.Context(), client.Exclusive("jobs/nightly"))
+	holder, err := n.patientClient().Lock(t.Context(), client.Exclusive("jobs/nightly"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -220,7 +222,7 @@ func TestWaitingInOrder(t *testing.T) {
 	var waiting []*program
 	for i := range 3 {
 		waiting = append(waiting, n.start(t, fmt.Sprintf(`
-lockd._MAX_REQUEST_WAIT, lockd._REPEAT_INTERVAL, lockd._ALONE_INTERVAL = 2, 0.5, 0.25
+lockd._MAX_REQUEST_WAIT, lockd._REPEAT_INTERVAL, lockd._ALONE_INTERVAL = 6, 1.5, 0.75
 send = lockd._Request.send
 def send_and_tell(request):
     say(request.path)
@@ -255,7 +257,7 @@ with lockd.Client().lock("jobs/nightly"), open("%s", "a") as f:
 const worker = `
 lost = threading.Event()
 try:
-    with lockd.Client(ttl=3).lock("jobs/nightly", "jobs/other", on_lost=lambda l: lost.set()) as l:
+    with lockd.Client(ttl=9).lock("jobs/nightly", "jobs/other", on_lost=lambda l: lost.set()) as l:
         l.check()
         say("works")
         lost.wait()
@@ -283,7 +285,8 @@ func TestLockIsLostWhileWorking(t *testing.T) {
 	}
 }
 
-// While the node hangs, the lock counts as lost before its lease can end.
+// While the node hangs, the lock counts as lost before its lease can end. held_at is read before the last check at
+// which the lock was held, so a slow program only makes it earlier.
 func TestNodeHangs(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -293,7 +296,9 @@ say("has it")
 input()
 start = now = time.monotonic()
 while not l.lost:
-    held_at, now = now, time.monotonic()
+    held_at = now
+    time.sleep(0.001)
+    now = time.monotonic()
 say("lost in time:", held_at - start < 2.84)
 `)
 	p.want("has it")
@@ -311,7 +316,7 @@ func TestKeepaliveAtAnotherNodeWithANewSecret(t *testing.T) {
 	isolated := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case strings.HasSuffix(r.URL.Path, "/acquire"):
-			fmt.Fprint(w, `{"lease":"old","token":42,"expires_in_ms":1000}`)
+			fmt.Fprint(w, `{"lease":"old","token":42,"expires_in_ms":9000}`)
 		default:
 			fmt.Fprint(w, `{"results":[{"lease_id":"","code":"unavailable"}]}`)
 		}
@@ -331,14 +336,20 @@ func TestKeepaliveAtAnotherNodeWithANewSecret(t *testing.T) {
 			fmt.Fprint(w, `{"released":true}`)
 			return
 		}
-		fmt.Fprint(w, `{"results":[{"lease_id":"","lease":"new","expires_in_ms":1000}]}`)
+		fmt.Fprint(w, `{"results":[{"lease_id":"","lease":"new","expires_in_ms":9000}]}`)
 	}))
 	defer healthy.Close()
 	p := startNode(t).startWithAddrs(t, isolated.URL+","+healthy.URL, `
-with lockd.Client(ttl=1).lock("jobs/nightly") as l:
-    time.sleep(2)
+with lockd.Client(ttl=12).lock("jobs/nightly") as l:  # a promise of 9 s is renewed after 1.2 s
+    input()
     l.check()
 `)
+	proc.Eventually(t, testTimeout, "two keepalives", func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(secrets) >= 2
+	})
+	p.proceed()
 	p.wantEnd()
 	mu.Lock()
 	defer mu.Unlock()
@@ -352,13 +363,13 @@ with lockd.Client(ttl=1).lock("jobs/nightly") as l:
 func TestNoMoreThreads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	for _, test := range []struct{ until, want string }{
-		{"l._grant._renew_at + 0.5", "renewed"},
-		{"l._grant._valid_until + 0.5", "told"},
+	for _, test := range []struct{ ttl, until, want string }{
+		{"9", "l._grant._renew_at + 0.5", "renewed"},
+		{"3", "l._grant._valid_until + 0.5", "told"},
 	} {
 		p := n.start(t, fmt.Sprintf(`
 told = threading.Event()
-l = lockd.Client(ttl=3).lock("jobs/nightly", on_lost=lambda l: told.set())
+l = lockd.Client(ttl=%s).lock("jobs/nightly", on_lost=lambda l: told.set())
 first_end, fails_until = l._grant._valid_until, %s
 start = threading.Thread.start
 def start_or_fail(thread):
@@ -369,7 +380,7 @@ threading.Thread.start = start_or_fail
 while l._grant._valid_until == first_end and not told.wait(0.01):
     pass
 say("told" if told.is_set() else "renewed")
-`, test.until))
+`, test.ttl, test.until))
 		p.want(test.want)
 		p.wantEnd()
 	}
@@ -410,7 +421,7 @@ say(l.lost)
 func TestDeadNodeAndLostAnswers(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	dead := proc.FreeAddress(t)
+	dead := proc.RefusingAddress(t)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.Addr()})
 	var mu sync.Mutex
 	seen := make(map[string]bool)
@@ -428,11 +439,12 @@ func TestDeadNodeAndLostAnswers(t *testing.T) {
 	}))
 	defer server.Close()
 	p := n.startWithAddrs(t, dead+", "+server.URL+"/", `
-with lockd.Client(ttl=3).lock("jobs/nightly", wait=0) as l:
+with lockd.Client(ttl=9).lock("jobs/nightly", wait=0) as l:
     say(l.token)
     renewed_until = l._grant._valid_until
     while l._grant._valid_until == renewed_until:
         l.check()
+        time.sleep(0.01)
 `)
 	p.want("1")
 	p.wantEnd()
@@ -447,12 +459,14 @@ with lockd.Client(ttl=3).lock("jobs/nightly", wait=0) as l:
 func TestInterruptedWait(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	holder, err := n.Client().Lock(t.Context(), client.Exclusive("jobs/nightly"))
+	holder, err := n.patientClient().Lock(t.Context(), client.Exclusive("jobs/nightly"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	interrupted := func() *program {
 		p := n.start(t, `
+import signal
+signal.signal(signal.SIGINT, signal.default_int_handler)  # a test in the background of a script ignores it
 lockd._MAX_REQUEST_WAIT = 600
 try:
     lockd.Client(ttl=3600).lock("jobs/nightly")

@@ -1,3 +1,5 @@
+//go:build python
+
 package python_test
 
 import "testing"
@@ -155,7 +157,7 @@ def on_lost(lock: lockd.Lock) -> None:
     entered.wait()
     lock.release()
     released.set()
-l = lockd.Client(ttl=3).lock("reuse/lost", on_lost=on_lost)
+l = lockd.Client(ttl=6).lock("reuse/lost", on_lost=on_lost)
 say("has it")
 until(lambda: l.lost)
 try:
