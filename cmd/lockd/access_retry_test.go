@@ -63,6 +63,7 @@ func decodeAccessResponse[T any](t *testing.T, text string) (decoded T) {
 }
 
 func TestAccessChangesTakeEffectOnce(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	node.authorities = filepath.Join(dir, datadir.Authorities)

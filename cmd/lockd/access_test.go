@@ -66,6 +66,7 @@ func (s *served) httpClient(t *testing.T) *http.Client {
 }
 
 func TestSecuredNode(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	node.authorities = filepath.Join(dir, datadir.Authorities)
@@ -144,6 +145,7 @@ func TestSecuredNode(t *testing.T) {
 }
 
 func TestOpenClusterIsSecured(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
 	if status, _, stderr := lockd(t, "access", "token", "me", "admin", "--addr", node.url); status != cli.ExitFailed || !strings.Contains(stderr, "admin.sock") {
@@ -179,6 +181,7 @@ func TestOpenClusterIsSecured(t *testing.T) {
 
 // A node that is told to be secured must not serve a cluster that is open.
 func TestSecureNodeRefusesAnOpenCluster(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	start(t, io.Discard, "--data-dir", dir).stop()
 	status, _, stderr := lockd(t, "serve", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--data-dir", dir, "--secure")
@@ -189,6 +192,7 @@ func TestSecureNodeRefusesAnOpenCluster(t *testing.T) {
 
 // The user of a token hears in time that it ends, from every command that uses it.
 func TestCommandsTellThatTheirTokenEnds(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	defer node.stop()

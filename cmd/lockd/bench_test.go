@@ -27,7 +27,7 @@ func TestBench(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout), &reports); status != cli.ExitOK || err != nil {
 		t.Fatalf("status %d, %v\n%s%s", status, err, stdout, stderr)
 	}
-	if len(reports) != 1 || reports[0].Operations[0].Name != "pair" || reports[0].Operations[0].Count == 0 {
+	if len(reports) != 1 || reports[0].Operations[0].Name != "pair" || reports[0].ClientCount != 2 {
 		t.Errorf("%s", stdout)
 	}
 }

@@ -110,14 +110,14 @@ func TestNewCertificateIsUsed(t *testing.T) {
 	c.wantServed("first")
 	c.reload()
 	c.wantLogged(0, "files for TLS")
-	expiresAt := time.Now().Add(time.Hour).Truncate(time.Second)
-	c.authority.IssueFiles(c.config.TLS.Cert, c.config.TLS.Key, testca.Request{DNSNames: []string{"second"}, Lifetime: time.Until(expiresAt)})
+	earliest := time.Now().Add(time.Hour).Truncate(time.Second)
+	c.authority.IssueFiles(c.config.TLS.Cert, c.config.TLS.Key, testca.Request{DNSNames: []string{"second"}, Lifetime: time.Hour})
 	c.reload()
 	c.reload()
 	c.wantServed("second")
 	c.wantLogged(1, "uses the new files")
-	if !c.expiresAt().Equal(expiresAt) {
-		t.Errorf("expires at %v, want %v", c.expiresAt(), expiresAt)
+	if latest := time.Now().Add(time.Hour); c.expiresAt().Before(earliest) || c.expiresAt().After(latest) {
+		t.Errorf("expires at %v, want a time from %v to %v", c.expiresAt(), earliest, latest)
 	}
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,6 +38,7 @@ type fakeCluster struct {
 	looks  int
 	looked func(n int) // called at each read of the change, if set
 	listen []string    // REST addresses of the nodes, n1 first
+	dead   string      // REST address of the nodes that listen leaves out
 }
 
 func (f *fakeCluster) AccessPolicy(context.Context) (*access.Policy, error) {
@@ -66,7 +68,7 @@ func (f *fakeCluster) DescribeCluster(context.Context) (api.Cluster, error) {
 		Moves: []api.Move{fakeMove},
 	}
 	for i := range 3 {
-		listen := "127.0.0.1:1"
+		listen := f.dead
 		if i < len(f.listen) {
 			listen = f.listen[i]
 		}
@@ -167,6 +169,7 @@ var removal = api.ChangeRequest{Kind: api.RemoveNode, Node: "n3"}
 
 // newCluster runs the REST API of a node.
 func newCluster(t *testing.T, f *fakeCluster) *httptest.Server {
+	f.dead = cmp.Or(f.dead, proc.RefusingAddress(t))
 	server := httptest.NewServer(httpapi.New(httpapi.Config{}, f).Handler())
 	t.Cleanup(server.Close)
 	return server
@@ -190,14 +193,15 @@ func wantText(t *testing.T, name, got string, want ...string) {
 }
 
 func TestClusterShows(t *testing.T) {
-	serveCluster(t, &fakeCluster{changes: changesOf(removal, api.ChangeDone, "")})
+	// These commands only print the addresses.
+	serveCluster(t, &fakeCluster{changes: changesOf(removal, api.ChangeDone, ""), dead: "127.0.0.1:0"})
 	for line, want := range map[string][]string{
 		"cluster": {
 			"cluster c1, format 2, epoch 5 of the ring, as n1 knows it\n",
 			"NODE  UP   STATE    ROLE     REPLICAS  LEADS  VERSION  REST         PEER\n",
-			"n1    yes  active   voter    2         1      v1.2.0   127.0.0.1:1  127.0.0.1:7081\n",
-			"n2    NO   active   voter    2         0      v1.2.1   127.0.0.1:1  127.0.0.1:7082\n",
-			"n3    yes  joining  learner  0         0      v1.2.2   127.0.0.1:1  127.0.0.1:7083\n",
+			"n1    yes  active   voter    2         1      v1.2.0   127.0.0.1:0  127.0.0.1:7081\n",
+			"n2    NO   active   voter    2         0      v1.2.1   127.0.0.1:0  127.0.0.1:7082\n",
+			"n3    yes  joining  learner  0         0      v1.2.2   127.0.0.1:0  127.0.0.1:7083\n",
 			"GROUP       LEADER      REPLICAS  LEARNERS  NAMESPACES  APPLIED\n",
 			"0 (system)  n1          n1,n2     -         -           7\n",
 			"3           none known  n1,n2     n3        12          981\n",
@@ -343,14 +347,15 @@ func TestClusterStopsWaiting(t *testing.T) {
 	}
 
 	// If the command is interrupted before the response, the outcome is unknown.
+	unanswered, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		interrupt()
 		<-r.Context().Done()
 	}))
 	defer server.Close()
-	ctx, cancel = context.WithCancel(t.Context())
-	time.AfterFunc(50*time.Millisecond, cancel)
 	stderr.Reset()
-	status = cli.Run(ctx, program(), withCommand([]string{"cluster", "remove", "n3", "--wait=false", "--addr", server.URL}), &stdout, &stderr)
+	status = cli.Run(unanswered, program(), withCommand([]string{"cluster", "remove", "n3", "--wait=false", "--addr", server.URL}), &stdout, &stderr)
 	if status != cli.ExitFailed {
 		t.Errorf("status %d", status)
 	}
@@ -362,7 +367,7 @@ func TestClusterStopsWaiting(t *testing.T) {
 func TestClusterTriesOneNodeAfterTheOther(t *testing.T) {
 	f := &fakeCluster{errs: []error{&api.UnavailableError{RetryAfter: time.Millisecond, Reason: "no leader"}, api.ErrOutcomeUnknown}}
 	alive := serveCluster(t, f)
-	dead := proc.FreeAddress(t)
+	dead := proc.RefusingAddress(t)
 	cut := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		forwarded, err := http.NewRequest(r.Method, alive.URL+r.URL.Path, r.Body)
 		if err != nil {
@@ -430,7 +435,7 @@ func TestClusterReportsErrors(t *testing.T) {
 		"an invalid node name":       {"drain n/3 --wait=false", nil, cli.ExitFailed, "node must begin with"},
 		"a name in use":              {"add n2", nil, cli.ExitFailed, "n2 is a node of this cluster already, at 127.0.0.1:7082"},
 		"an invalid name":            {"add -- -n", nil, cli.ExitUsage, `"-n" is not a name`},
-		"no server":                  {"status --addr 127.0.0.1:1,127.0.0.1:2", nil, cli.ExitFailed, "127.0.0.1:1: dial tcp"},
+		"no server":                  {"status --addr " + f.dead + "," + proc.RefusingAddress(t), nil, cli.ExitFailed, f.dead + ": dial tcp"},
 		"another server":             {"status --addr " + other.URL, nil, cli.ExitFailed, "404 Not Found: 404 page not found"},
 		"a web page":                 {"status --addr " + page.URL, nil, cli.ExitFailed, "not that of a lockd node"},
 		"nowhere":                    {"status --addr=", nil, cli.ExitUsage, "name at least one address"},

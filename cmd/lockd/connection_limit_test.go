@@ -7,10 +7,13 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"lockd/internal/testing/proc"
 )
 
 func TestListenersHaveHalfOfTheFiles(t *testing.T) {
@@ -33,6 +36,7 @@ type limited struct {
 	logs     bytes.Buffer
 	waiting  chan struct{}
 	release  chan struct{}
+	idled    atomic.Int64 // how often the listener was notified of an idle connection
 }
 
 func startLimited(t *testing.T, most int, secure func(net.Listener) net.Listener) *limited {
@@ -42,7 +46,13 @@ func startLimited(t *testing.T, most int, secure func(net.Listener) net.Listener
 	}
 	s := &limited{t: t, waiting: make(chan struct{}), release: make(chan struct{})}
 	s.listener = &limitedListener{Listener: l, maxConns: most, refusals: zerolog.New(&s.logs).Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
-	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), ConnState: s.listener.trackConnState, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	track := func(conn net.Conn, state http.ConnState) {
+		s.listener.trackConnState(conn, state)
+		if state == http.StateIdle {
+			s.idled.Add(1)
+		}
+	}
+	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), ConnState: track, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/wait" {
 			s.waiting <- struct{}{}
 			<-s.release
@@ -68,6 +78,12 @@ func (s *limited) ask(path string) net.Conn {
 	return conn
 }
 
+// waitForIdle waits until count responses are complete. A client can read its response before the connection is idle.
+func (s *limited) waitForIdle(count int) {
+	s.t.Helper()
+	proc.Eventually(s.t, hangTimeout, "idle connections", func() bool { return s.idled.Load() >= int64(count) })
+}
+
 func answered(conn net.Conn) bool {
 	text := make([]byte, 4096)
 	n, _ := conn.Read(text)
@@ -78,10 +94,11 @@ func TestIdleConnectionsAreClosedForNewOnes(t *testing.T) {
 	s := startLimited(t, 4, plain)
 	waits := s.ask("/wait")
 	<-s.waiting
-	for range 20 { // the test leaves these connections open
+	for i := range 20 { // the test leaves these connections open
 		if !answered(s.ask("/")) {
 			t.Fatal("refused while others are idle")
 		}
+		s.waitForIdle(i + 1)
 	}
 	s.listener.mu.Lock()
 	open := s.listener.openConns
@@ -142,6 +159,7 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	if !answered(first) || !answered(second) {
 		t.Error("a request that waited was cut off")
 	}
+	s.waitForIdle(2)
 	if !answered(s.ask("/")) {
 		t.Error("refused while others are idle")
 	}

@@ -55,8 +55,9 @@ func mustDo(t *testing.T, c *client.Client, r client.Request, response any) {
 }
 
 func TestAllHoldersAreReadInPages(t *testing.T) {
+	t.Parallel()
 	node := lockdtest.Start(t)
-	c := node.Client()
+	c := patientClient(node)
 	tokens := crowdLock(t, c)
 	next, last := tokens[99], tokens[len(tokens)-1]
 	after := "holders_after=" + strconv.FormatUint(next, 10)
@@ -112,7 +113,7 @@ func TestAllHoldersAreReadInPages(t *testing.T) {
 func TestCommandsSeeAllHolders(t *testing.T) {
 	node := lockdtest.Start(t)
 	t.Setenv("LOCKD_ADDR", node.Addr())
-	tokens := crowdLock(t, node.Client())
+	tokens := crowdLock(t, patientClient(node))
 	run := func(args ...string) string {
 		t.Helper()
 		status, stdout, stderr := lockd(t, args...)
@@ -144,8 +145,9 @@ func TestCommandsSeeAllHolders(t *testing.T) {
 // A holder of the Go client publishes a value as docs/client.md describes it. Watch and the event stream
 // report it.
 func TestHolderPublishesAValue(t *testing.T) {
+	t.Parallel()
 	node := lockdtest.Start(t)
-	c := node.Client()
+	c := patientClient(node)
 	c.Owner, c.Metadata = "ann", map[string]string{"address": "old"}
 	l, err := c.Lock(t.Context(), client.Exclusive("jobs/leader"))
 	if err != nil {

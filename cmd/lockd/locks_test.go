@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +19,7 @@ import (
 	"lockd/client"
 	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
 )
 
 // varyingText matches what differs between two runs of the same command.
@@ -27,6 +27,7 @@ var varyingText = regexp.MustCompile(`[0-9a-v]{32}|[0-9.]+(ms|s|m)?| {2,}`)
 
 // TestRunPage runs the commands in docs/run.md and compares their output.
 func TestRunPage(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/run.md")
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +78,7 @@ func TestCommandsForLeases(t *testing.T) {
 		{"acquire jobs/", cli.ExitUsage, "", "lockd acquire: \"jobs/\" does not name a lock"},
 		{"acquire -n held", 75, "", "lockd acquire: lock "},
 		{"acquire -n -E 3 held", 3, "", "held by"},
-		{"acquire --ttl 1m a b", cli.ExitOK, ".", ""},
+		{"acquire --ttl 10m a b", cli.ExitOK, ".", ""},
 		{"keepalive", cli.ExitOK, "renewed for ", ""},
 		{"acquire -n b", 75, "", "held by"},
 		{"release", cli.ExitOK, "", ""},
@@ -162,12 +163,12 @@ func TestKeepaliveAfterANewLeaseKey(t *testing.T) {
 		}
 		return strings.TrimSpace(stdout)
 	}
-	old := run("", "acquire --ttl 20s jobs/nightly")
+	old := run("", "acquire --ttl 10m jobs/nightly")
 	t.Setenv("LOCKD_LEASE", old)
 	if got := run("", "keepalive --print-lease"); got != old {
 		t.Errorf("the lease %s is now %s", old, got)
 	}
-	if got := run("", "access rotate-lease-key --grace 20s --data-dir "+dir); got != "the new lease key is known to n1; the old one is accepted for 20s" {
+	if got := run("", "access rotate-lease-key --grace 10m --data-dir "+dir); got != "the new lease key is known to n1; the old one is accepted for 10m0s" {
 		t.Errorf("the rotation says %q", got)
 	}
 	if got := run("--print-lease", "keepalive"); !strings.HasPrefix(got, "renewed for ") {
@@ -185,7 +186,7 @@ func TestKeepaliveAfterANewLeaseKey(t *testing.T) {
 func TestLocksAndStatus(t *testing.T) {
 	node := lockdtest.Start(t)
 	t.Setenv("LOCKD_ADDR", node.Addr())
-	c := node.Client()
+	c := patientClient(node)
 	c.Owner = "alice"
 	for _, want := range []client.Want{client.Exclusive("jobs/a"), client.Shared("jobs/b/1"), client.Permit("apis/maps", 5)} {
 		if _, err := c.TryLock(t.Context(), want); err != nil {
@@ -232,15 +233,16 @@ func TestLocksAndStatus(t *testing.T) {
 }
 
 func TestWatchPrintsEvents(t *testing.T) {
+	t.Parallel()
 	node := lockdtest.Start(t)
-	t.Setenv("LOCKD_ADDR", "127.0.0.1:1,"+node.Addr()) // it goes on to a node that answers
+	addrs := proc.RefusingAddress(t) + "," + node.Addr() // it goes on to a node that answers
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	read, stdout := io.Pipe()
 	status := make(chan int, 1)
 	var stderr bytes.Buffer
 	go func() {
-		status <- cli.Run(ctx, program(), withCommand([]string{"watch", "jobs/a"}), stdout, &stderr)
+		status <- cli.Run(ctx, program(), withCommand([]string{"watch", "--addr", addrs, "jobs/a"}), stdout, &stderr)
 		stdout.Close()
 	}()
 	events := make(chan string)
@@ -250,7 +252,7 @@ func TestWatchPrintsEvents(t *testing.T) {
 			events <- lines.Text()
 		}
 	}()
-	c := node.Client()
+	c := patientClient(node)
 	c.Owner = "alice"
 	for seen := ""; !strings.Contains(seen, "acquired   jobs/a  alice  token "); { // the watch may begin late
 		l, err := c.Lock(ctx, client.Exclusive("jobs/a"))
@@ -262,7 +264,7 @@ func TestWatchPrintsEvents(t *testing.T) {
 		}
 		select {
 		case seen = <-events:
-		default:
+		case <-time.After(50 * time.Millisecond):
 		}
 	}
 	cancel()
@@ -276,23 +278,23 @@ func TestWatchPrintsEvents(t *testing.T) {
 func TestWatchBeginsWithPastEvents(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	hanging, err := net.Listen("tcp", "127.0.0.1:0") // as the port of a process that stands still
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer hanging.Close()
-	l, err := node.Client().Lock(t.Context(), client.Exclusive("jobs/a"))
+	checkPastEvents(t, node, node.Addr())
+}
+
+// checkPastEvents uses a lock of node, and then watches its events through the nodes in addrs.
+func checkPastEvents(t *testing.T, node *lockdtest.Node, addrs string) {
+	l, err := patientClient(node).Lock(t.Context(), client.Exclusive("jobs/a"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Unlock(); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 	defer cancel()
 	read, stdout := io.Pipe()
 	go func() {
-		cli.Run(ctx, program(), withCommand([]string{"watch", "--addr", hanging.Addr().String() + "," + node.Addr(), "--past", "jobs"}), stdout, io.Discard)
+		cli.Run(ctx, program(), withCommand([]string{"watch", "--addr", addrs, "--past", "jobs"}), stdout, io.Discard)
 		stdout.Close()
 	}()
 	lines := bufio.NewScanner(read)
@@ -314,10 +316,9 @@ func TestTake(t *testing.T) {
 	take := func(args ...string) (status int, stdout, stderr string) {
 		return lockd(t, append([]string{"take", "--addr", node.Addr()}, args...)...)
 	}
-	c := node.Client()
+	c := patientClient(node)
 	c.Owner = "ann"
-	l, err := c.TryLock(t.Context(), client.Exclusive("jobs/a"))
-	if err != nil {
+	if _, err := c.TryLock(t.Context(), client.Exclusive("jobs/a")); err != nil {
 		t.Fatal(err)
 	}
 	for _, step := range []struct {
@@ -328,7 +329,7 @@ func TestTake(t *testing.T) {
 		{[]string{"jobs/a"}, cli.ExitUsage, "usage: lockd take"},
 		{[]string{"--reason", "stuck"}, cli.ExitUsage, "usage: lockd take"},
 		{[]string{"jobs/a", "--reason", "stuck", "--token", "999"}, cli.ExitFailed, "no such holder"},
-		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitOK, `taken from "ann"; others can have the lock in 3s`},
+		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitOK, `taken from "ann"; others can have the lock in 1h0m0s`},
 		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitFailed, "no such holder"},
 	} {
 		status, stdout, stderr := take(step.args...)
@@ -336,30 +337,53 @@ func TestTake(t *testing.T) {
 			t.Errorf("%q: status %d, %s%s", step.args, status, stdout, stderr)
 		}
 	}
-	if _, err := node.Client().TryLock(t.Context(), client.Exclusive("jobs/a")); !errors.Is(err, client.ErrHeld) {
+	if _, err := patientClient(node).TryLock(t.Context(), client.Exclusive("jobs/a")); !errors.Is(err, client.ErrHeld) {
 		t.Errorf("the lock is not closed: %v", err)
 	}
-	second, err := node.Client().Lock(t.Context(), client.Exclusive("jobs/a"))
+
+	l, err := node.Client().TryLock(t.Context(), client.Exclusive("jobs/b"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !errors.Is(context.Cause(l.Context()), client.ErrLost) {
+	if status, stdout, stderr := take("jobs/b", "--reason", "stuck"); status != cli.ExitOK {
+		t.Fatalf("status %d, %s%s", status, stdout, stderr)
+	}
+	if _, err := patientClient(node).Lock(t.Context(), client.Exclusive("jobs/b")); err != nil {
+		t.Fatal(err)
+	}
+	if l.Remaining() > 0 {
 		t.Error("the former holder works on")
 	}
-	if status, stdout, stderr := take("jobs/a", "--reason", "stuck", "--now"); status != cli.ExitOK || !strings.Contains(stdout, "now") {
+	if <-l.Context().Done(); !errors.Is(context.Cause(l.Context()), client.ErrLost) {
+		t.Error(context.Cause(l.Context()))
+	}
+}
+
+// With --now, others get the lock immediately, and the former holder notices with its next keepalive.
+func TestTakeNow(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	c := node.Client()
+	c.TTL = 6 * time.Second
+	l, err := c.TryLock(t.Context(), client.Exclusive("jobs/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	status, stdout, stderr := lockd(t, "take", "--addr", node.Addr(), "jobs/a", "--reason", "stuck", "--now")
+	if status != cli.ExitOK || !strings.Contains(stdout, "now") {
 		t.Errorf("status %d, %s%s", status, stdout, stderr)
 	}
 	if _, err := c.TryLock(t.Context(), client.Exclusive("jobs/a")); err != nil {
 		t.Error(err)
 	}
-	<-second.Context().Done()
+	<-l.Context().Done()
 }
 
 // With --now, a closed lock opens.
 func TestTakeOpensAClosedLock(t *testing.T) {
 	node := lockdtest.Start(t)
 	t.Setenv("LOCKD_ADDR", node.Addr())
-	c := node.Client()
+	c := patientClient(node)
 	c.Hold = time.Hour
 	l, err := c.TryLock(t.Context(), client.Exclusive("nightly"))
 	if err != nil {
@@ -371,7 +395,7 @@ func TestTakeOpensAClosedLock(t *testing.T) {
 	if status, stdout, stderr := lockd(t, "take", "nightly", "--reason", "run it again", "--now"); status != cli.ExitOK || !strings.Contains(stdout, "the lock is free") {
 		t.Errorf("status %d, %s%s", status, stdout, stderr)
 	}
-	if _, err := node.Client().TryLock(t.Context(), client.Exclusive("nightly")); err != nil {
+	if _, err := patientClient(node).TryLock(t.Context(), client.Exclusive("nightly")); err != nil {
 		t.Error(err)
 	}
 }

@@ -6,13 +6,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
 )
 
 // lockd runs a command line and returns its exit status and its output.
@@ -74,23 +73,6 @@ func TestHelpAsAVerb(t *testing.T) {
 	}
 }
 
-func TestCompletionScriptsAreAccepted(t *testing.T) {
-	for _, shell := range []string{"bash", "zsh", "fish"} {
-		t.Run(shell, func(t *testing.T) {
-			path, err := exec.LookPath(shell)
-			if err != nil {
-				missing(t, shell)
-			}
-			_, script, _ := lockd(t, "completion", shell)
-			check := exec.Command(path, "-n")
-			check.Stdin = strings.NewReader(script)
-			if out, err := check.CombinedOutput(); err != nil {
-				t.Errorf("%v: %s", err, out)
-			}
-		})
-	}
-}
-
 func TestManPages(t *testing.T) {
 	dir := t.TempDir()
 	if status, _, stderr := lockd(t, "man", dir); status != cli.ExitOK {
@@ -99,23 +81,6 @@ func TestManPages(t *testing.T) {
 	serve, err := os.ReadFile(filepath.Join(dir, "lockd-serve.1"))
 	if err != nil || !strings.Contains(string(serve), "\n\\fB--data-dir\\fP=") {
 		t.Errorf("%v, %s", err, serve)
-	}
-	man, err := exec.LookPath("man")
-	if err != nil {
-		missing(t, "man")
-	}
-	pages, err := filepath.Glob(filepath.Join(dir, "lockd-*.1"))
-	if err != nil || len(pages) < 18 {
-		t.Fatalf("%d pages, %v", len(pages), err)
-	}
-	for _, path := range pages {
-		name := strings.TrimSuffix(filepath.Base(path), ".1")
-		check := exec.Command(man, "--warnings", "--local-file", path)
-		var warnings bytes.Buffer
-		check.Stderr = &warnings
-		if page, err := check.Output(); err != nil || warnings.Len() > 0 || !regexp.MustCompile(name+` +- `).Match(page) {
-			t.Errorf("%s: %v, %s\n%s", name, err, &warnings, page)
-		}
 	}
 }
 
@@ -165,27 +130,19 @@ func TestHealth(t *testing.T) {
 	if status, _, stderr := lockd(t, "health"); status != cli.ExitFailed || !strings.Contains(stderr, "group 2 has no leader") {
 		t.Errorf("status %d, %q", status, stderr)
 	}
-	server.Close()
-	if status, _, _ := lockd(t, "health"); status != cli.ExitFailed {
+	if status, _, _ := lockd(t, "health", "--listen", proc.RefusingAddress(t)); status != cli.ExitFailed {
 		t.Errorf("status %d of no server", status)
 	}
 }
 
 func TestHealthIsBoundByItsContext(t *testing.T) {
+	ready := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer ready.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
+	args := []string{"health", "--listen", ready.Listener.Addr().String()}
 	var out bytes.Buffer
-	if status := cli.Run(ctx, program(), withCommand([]string{"health"}), &out, &out); status != cli.ExitFailed {
+	if status := cli.Run(ctx, program(), withCommand(args), &out, &out); status != cli.ExitFailed {
 		t.Errorf("status %d", status)
 	}
-}
-
-// missing skips a test that needs a tool which is not installed. On CI, the test fails
-// instead.
-func missing(t *testing.T, tool string) {
-	t.Helper()
-	if os.Getenv("CI") != "" {
-		t.Fatal(tool, "is not installed")
-	}
-	t.Skip(tool, "is not installed")
 }

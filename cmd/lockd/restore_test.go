@@ -22,6 +22,7 @@ import (
 // After a restore with --keep-leases, the holder of a lock continues to hold it, and all later
 // tokens are greater than any token that was granted after the backup (S2).
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
 	_, grant := node.acquire(t, `{"ttl":"5m"}`)
@@ -54,7 +55,7 @@ func TestBackupAndRestore(t *testing.T) {
 	node = start(t, io.Discard, "--data-dir", data)
 	var status int
 	var answer map[string]any
-	proc.Eventually(t, 20*time.Second, "the end of the time without grants", func() bool {
+	proc.Eventually(t, time.Minute, "the end of the time without grants", func() bool {
 		status, answer = node.acquire(t, `{}`)
 		return status != http.StatusServiceUnavailable
 	})
@@ -93,6 +94,7 @@ func TestBackupAndRestore(t *testing.T) {
 // R26: a lease may have taken locks after the backup. With --closed-for its holder is told that the lease is gone,
 // also after a restart and after the restore of a later backup. Otherwise the operator is warned.
 func TestRestoreFencesLeases(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	command := func(args ...string) string {
 		t.Helper()
@@ -170,6 +172,7 @@ func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool
 // S2: tokens grow over restores that follow each other immediately, from backups in any order and from a data
 // directory. Tokens that are ahead of the clock need --last-token.
 func TestTokensGrowOverRestores(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	path := func(name string) string { return filepath.Join(dir, name) }
 	command := func(args ...string) (int, string) {
@@ -238,6 +241,7 @@ func TestTokensGrowOverRestores(t *testing.T) {
 // R26: the disk of the only node has lost the end of the log, and with it the second lock of a lease.
 // The lease must not live on, because its holder would not notice that others get the lock.
 func TestRestoreFromADamagedDirectory(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	data, damaged := filepath.Join(dir, "data"), filepath.Join(dir, "damaged")
 	node := start(t, io.Discard, "--data-dir", data)
@@ -281,6 +285,7 @@ func TestRestoreFromADamagedDirectory(t *testing.T) {
 // Of the data directories of a cluster without a majority, only those are read that can be of
 // use, and the message names the fault of each other one.
 func TestRestoreFromDataDirRefusals(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	data := func(name string) string { return filepath.Join(dir, name) }
 	for _, name := range []string{"one", "other"} {

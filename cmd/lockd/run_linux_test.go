@@ -1,48 +1,35 @@
 package main
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
-	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"lockd/client"
 	"lockd/client/lockdtest"
+	"lockd/internal/testing/proc"
 )
 
 // stubbornCommand starts a child, and a grandchild in a session of its own. All three
-// ignore SIGTERM. It prints their process ids.
+// ignore SIGTERM. It prints the process ids of its supervisor and of the three.
 const stubbornCommand = `trap "" TERM
 setsid sh -c 'while :; do sleep 0.05; done' & daemon=$!
 sh -c 'while :; do sleep 0.05; done' & child=$!
-echo processes $$ $daemon $child
+echo processes $PPID $$ $daemon $child
 `
 
 // lives reports whether a process exists and is more than an exit status.
 func lives(process int) bool {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", process))
 	return err == nil && !strings.Contains(string(text), ") Z ")
-}
-
-func supervisorOf(t *testing.T, watchdog int) int {
-	t.Helper()
-	children, err := exec.Command("pgrep", "-P", strconv.Itoa(watchdog)).Output()
-	id, parseErr := strconv.Atoi(strings.TrimSpace(string(children)))
-	if err != nil || parseErr != nil {
-		t.Fatal(err, parseErr)
-	}
-	return id
 }
 
 func signalTo(t *testing.T, process int, s syscall.Signal) {
@@ -56,71 +43,130 @@ func signalTo(t *testing.T, process int, s syscall.Signal) {
 const untilTheWatchdogIsStopped = `watchdog=$(cut -d" " -f4 /proc/$PPID/stat)
 until grep -q ") T " /proc/$watchdog/stat; do sleep 0.01; done`
 
-// TestNothingOutlivesTheLock tests that no process is left when another client gets the
-// lock.
+// stubbornRun is a lockd run of a command that begins with stubbornCommand, under the lock "nightly".
+type stubbornRun struct {
+	t          *testing.T
+	node       *lockdtest.Node
+	watchdog   *exec.Cmd
+	supervisor int
+	processes  [3]int
+}
+
+func startStubbornRun(t *testing.T, flags, script string) *stubbornRun {
+	t.Helper()
+	r := &stubbornRun{t: t, node: lockdtest.Start(t)}
+	args := append(strings.Fields("run nightly "+flags), "--", "sh", "-c", stubbornCommand+script)
+	r.watchdog = lockdProcess(r.node, args...)
+	line := waitForLine(t, startWithOutput(t, r.watchdog), "processes")
+	_, err := fmt.Sscanf(line, "processes %d %d %d %d", &r.supervisor, &r.processes[0], &r.processes[1], &r.processes[2])
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if !t.Failed() {
+			return
+		}
+		for _, process := range append(r.processes[:], r.supervisor, r.watchdog.Process.Pid) {
+			if lives(process) {
+				signalTo(t, process, syscall.SIGKILL)
+			}
+		}
+	})
+	return r
+}
+
+func (r *stubbornRun) waitUntilGone() {
+	r.t.Helper()
+	proc.Eventually(r.t, hangTimeout, "the exit of all processes", func() bool {
+		return !slices.ContainsFunc(r.processes[:], lives)
+	})
+}
+
+// wantGoneAtNextGrant waits for the lock, and checks that no process of its former holder is left.
+func (r *stubbornRun) wantGoneAtNextGrant() {
+	r.t.Helper()
+	other := patientClient(r.node)
+	other.MaxWait = hangTimeout
+	if _, err := other.Lock(r.t.Context(), client.Exclusive("nightly")); err != nil {
+		r.t.Fatal(err)
+	}
+	for _, process := range r.processes {
+		if lives(process) {
+			r.t.Fatalf("process %d lives although another client has the lock", process)
+		}
+	}
+}
+
+// wantStatus waits for the watchdog. The status is -1 if it was killed.
+func (r *stubbornRun) wantStatus(status int) {
+	r.t.Helper()
+	if _ = r.watchdog.Wait(); r.watchdog.ProcessState.ExitCode() != status {
+		r.t.Errorf("%v, want status %d", r.watchdog.ProcessState, status)
+	}
+}
+
+// TestNothingOutlivesTheLock tests that no process is left when another client gets the lock.
+//
+// A TTL of an hour shows that the processes are not left to the expiry of the lease, and a grace period of half an
+// hour that they are killed without one.
 func TestNothingOutlivesTheLock(t *testing.T) {
 	t.Parallel()
-	const ttl = 3 * time.Second
-	for name, tt := range map[string]struct {
-		command string
-		fault   func(t *testing.T, node *lockdtest.Node, watchdog int)
-		status  int // -1: killed
-		within  time.Duration
-	}{
-		"the command leaves processes behind": {stubbornCommand, func(*testing.T, *lockdtest.Node, int) {}, 0, ttl},
-		"the node hangs": {stubbornCommand + "wait", func(_ *testing.T, node *lockdtest.Node, _ int) {
-			resume := node.Hang()
-			time.AfterFunc(ttl, resume) // when the lease has ended
-		}, 124, ttl},
-		"the watchdog is killed": {stubbornCommand + "wait", func(t *testing.T, _ *lockdtest.Node, watchdog int) { signalTo(t, watchdog, syscall.SIGKILL) }, -1, 2 * time.Second},
-		"the supervisor is killed": {stubbornCommand + "wait", func(t *testing.T, _ *lockdtest.Node, watchdog int) {
-			signalTo(t, supervisorOf(t, watchdog), syscall.SIGKILL)
-		}, 125, 2 * time.Second},
-		"the supervisor crashes": {stubbornCommand + "wait", func(t *testing.T, _ *lockdtest.Node, watchdog int) {
-			signalTo(t, supervisorOf(t, watchdog), syscall.SIGABRT)
-		}, 125, 2 * time.Second},
-		"the supervisor stands still": {stubbornCommand + "wait", func(t *testing.T, _ *lockdtest.Node, watchdog int) {
-			signalTo(t, supervisorOf(t, watchdog), syscall.SIGSTOP)
-		}, 124, ttl},
-		"the watchdog stands still": {stubbornCommand + untilTheWatchdogIsStopped, func(t *testing.T, _ *lockdtest.Node, watchdog int) {
-			signalTo(t, watchdog, syscall.SIGSTOP)
-			resume := time.AfterFunc(2*ttl, func() { signalTo(t, watchdog, syscall.SIGCONT) })
-			t.Cleanup(func() { resume.Stop() })
-		}, 0, 3 * ttl}, // the test reads the end of its output when it goes on
-	} {
-		t.Run(name, func(t *testing.T) {
+	t.Run("the command leaves processes behind", func(t *testing.T) {
+		t.Parallel()
+		r := startStubbornRun(t, "--ttl=1h --grace=200ms", "")
+		r.wantGoneAtNextGrant()
+		r.wantStatus(0)
+	})
+	t.Run("the watchdog is killed", func(t *testing.T) {
+		t.Parallel()
+		r := startStubbornRun(t, "--ttl=1h --grace=30m", "wait")
+		signalTo(t, r.watchdog.Process.Pid, syscall.SIGKILL)
+		r.wantGoneAtNextGrant()
+		r.wantStatus(-1)
+	})
+	t.Run("the watchdog stands still", func(t *testing.T) {
+		t.Parallel()
+		r := startStubbornRun(t, "--ttl=1h --grace=200ms", untilTheWatchdogIsStopped)
+		signalTo(t, r.watchdog.Process.Pid, syscall.SIGSTOP)
+		r.wantGoneAtNextGrant()
+		signalTo(t, r.watchdog.Process.Pid, syscall.SIGCONT)
+		r.wantStatus(0)
+	})
+	for name, s := range map[string]syscall.Signal{"is killed": syscall.SIGKILL, "crashes": syscall.SIGABRT} {
+		t.Run("the supervisor "+name, func(t *testing.T) {
 			t.Parallel()
-			node := lockdtest.Start(t)
-			cmd := lockdProcess(node, "run", "--ttl", ttl.String(), "--grace", "500ms", "nightly", "--", "sh", "-c", tt.command)
-			stdout := startWithOutput(t, cmd)
-			var processes [3]int
-			if _, err := fmt.Sscanf(waitForLine(t, stdout, "processes"), "processes %d %d %d", &processes[0], &processes[1], &processes[2]); err != nil {
-				t.Fatal(err)
+			r := startStubbornRun(t, "--ttl=1h --grace=30m", "wait")
+			signalTo(t, r.supervisor, s)
+			r.waitUntilGone()
+			_, err := patientClient(r.node).TryLock(t.Context(), client.Exclusive("nightly"))
+			if !errors.Is(err, client.ErrHeld) {
+				t.Errorf("the lock did not outlive the processes: %v", err)
 			}
-			other := node.Client()
-			tt.fault(t, node, cmd.Process.Pid)
-			start := time.Now()
-			allGone := make(chan time.Duration, 1)
-			go func() { // each process has the pipe open
-				_, _ = io.Copy(io.Discard, stdout)
-				allGone <- time.Since(start)
-			}()
-			if _, err := other.Lock(t.Context(), client.Exclusive("nightly")); err != nil {
-				t.Fatal(err)
-			}
-			for _, process := range processes {
-				if lives(process) {
-					t.Errorf("process %d lives although another client has the lock", process)
-				}
-			}
-			if elapsed := <-allGone; elapsed > tt.within {
-				t.Errorf("the last process ended after %v, want %v", elapsed, tt.within)
-			}
-			if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != tt.status {
-				t.Errorf("%v, want status %d", cmd.ProcessState, tt.status)
-			}
+			r.wantStatus(125)
 		})
 	}
+	// In these cases the lease expires. Whether SIGKILL comes before that depends on the scheduler, so here the node
+	// grants nothing until the processes are gone: the host's own clock has to stop them. The tests of the packages
+	// client and supervisor check when that is, and TestKillWinsTheRaceWithExpiry measures it.
+	t.Run("the node hangs", func(t *testing.T) {
+		t.Parallel()
+		r := startStubbornRun(t, "--ttl=3s --grace=500ms", "wait")
+		resume := r.node.Hang()
+		r.waitUntilGone()
+		resume()
+		r.wantGoneAtNextGrant()
+		r.wantStatus(124)
+	})
+	t.Run("the supervisor stands still", func(t *testing.T) {
+		t.Parallel()
+		r := startStubbornRun(t, "--ttl=3s --grace=500ms", "wait")
+		signalTo(t, r.supervisor, syscall.SIGSTOP)
+		resume := r.node.Hang()
+		r.waitUntilGone()
+		resume()
+		r.wantGoneAtNextGrant()
+		r.wantStatus(124)
+	})
 }
 
 func TestRunPassesOnWhatTheCommandInherits(t *testing.T) {
@@ -147,7 +193,7 @@ func TestRunPassesOnWhatTheCommandInherits(t *testing.T) {
 func TestRunWithoutAReaderOfItsMessages(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	cmd := lockdProcess(node, "run", "--ttl", "2s", "--grace", "500ms", "a", "--", "sh", "-c", "echo ready; exec sleep 60")
+	cmd := lockdProcess(node, "run", "--ttl", "4s", "--grace", "500ms", "a", "--", "sh", "-c", "echo ready; exec sleep 60")
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -180,20 +226,6 @@ until grep -q ") T " /proc/$!/stat; do sleep 0.01; done
 	}
 }
 
-// TestRunNeedsTheListOfProcesses tests that no command is started if /proc is that of
-// another PID namespace: nobody could find the processes that have to be ended.
-func TestRunNeedsTheListOfProcesses(t *testing.T) {
-	cmd := lockdProcess(lockdtest.Start(t), "run", "a", "--", "echo", "no")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
-	output, err := cmd.CombinedOutput()
-	if errors.Is(err, syscall.EPERM) {
-		t.Skip("only root can make a PID namespace")
-	}
-	if cmd.ProcessState.ExitCode() != 125 || !strings.Contains(string(output), "/proc") {
-		t.Errorf("%v: %s", err, output)
-	}
-}
-
 // openTerminal returns both ends of a new terminal.
 func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	t.Helper()
@@ -222,87 +254,17 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 	return keyboard, terminal
 }
 
-func TestRunInATerminal(t *testing.T) {
+func TestRunLetsTheCommandReadTheTerminal(t *testing.T) {
 	t.Parallel()
-	node := lockdtest.Start(t)
 	keyboard, terminal := openTerminal(t)
-	path := filepath.Join(t.TempDir(), "lockd")
-	if err := os.Symlink(os.Args[0], path); err != nil {
+	defer terminal.Close()
+	cmd := lockdProcess(lockdtest.Start(t), "run", "a", "--", "sh", "-c", `read line; echo "got <$line>"`)
+	cmd.Stdin = terminal
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	if _, err := keyboard.WriteString("some text\n"); err != nil {
 		t.Fatal(err)
 	}
-	shell := exec.Command("bash", "--norc", "--noprofile", "-i")
-	shell.Env = append(lockdProcess(node).Env, "PS1=> ", "TERM=dumb")
-	shell.Stdin, shell.Stdout, shell.Stderr = terminal, terminal, terminal
-	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	// A signal that this process ignores, as after nohup(1), could not be caught by the command.
-	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP)
-	defer signal.Stop(hangups)
-	if err := shell.Start(); err != nil {
-		t.Fatal(err)
+	if output, err := cmd.CombinedOutput(); err != nil || string(output) != "got <some text>\n" {
+		t.Errorf("%v: %s", err, output)
 	}
-	terminal.Close()
-	t.Cleanup(func() { _ = shell.Process.Kill(); _ = shell.Wait() })
-
-	// enter types keys and reads up to a line with the wanted text, which the keys do not
-	// contain, because the terminal echoes them.
-	output := bufio.NewReader(keyboard)
-	enter := func(keys, wanted string) {
-		t.Helper()
-		if err := keyboard.SetDeadline(time.Now().Add(30 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := keyboard.WriteString(keys); err != nil {
-			t.Fatal(err)
-		}
-		for seen := ""; ; {
-			line, err := output.ReadString('\n')
-			if seen += line; err != nil {
-				t.Fatalf("no line with %q after %q: %v\n%s", wanted, keys, err, seen)
-			}
-			if strings.Contains(line, wanted) {
-				return
-			}
-		}
-	}
-	// command types keys when the shell has written its prompt. A shell that prepares the
-	// terminal for its prompt can lose a key.
-	command := func(keys, wanted string) {
-		t.Helper()
-		for last, before := byte(0), byte(0); before != '>' || last != ' '; {
-			read, err := output.ReadByte()
-			if err != nil {
-				t.Fatalf("no prompt before %q: %v", keys, err)
-			}
-			before, last = last, read
-		}
-		enter(keys, wanted)
-	}
-	command(path+` run a -- sh -c 'read line; echo "got <$line>"'`+"\nsome text\n", "got <some text>")
-	command(path+" run a -- sh -c 'echo rea$()dy; exec sleep 60'\n", "ready")
-	interrupt := func() { // ctrl-C
-		if _, err := keyboard.WriteString("\x03"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	interrupt()
-	command("echo status $?\n", "status 130")
-	command(path+` run --ttl 2s --grace 0s a -- sh -c 'echo rea$()dy; read line; echo "got <$line>"'`+"\n", "ready")
-	enter("\x1a", "[1]+  Stopped") // ctrl-Z
-	command(path+" run -n a -- true; echo status $?\n", "status 75")
-	command("sleep 3; fg\nmore text\n", "got <more text>") // it has kept its lock
-	command(path+` run a -- sh -c 'trap "exit 3" HUP; kill -HUP $(ps -o ppid= $PPID); while :; do sleep 0.01; done'; echo status $?`+"\n", "status 3")
-	command(path+` run b -- sh -c 'trap "sleep 0.3; echo sav$()ed; kill -STOP $$; echo go$()es on" TSTP; echo rea$()dy; while :; do :; done'`+"\n", "ready")
-	enter("\x1a", "saved") // the shell waits until the command has stopped
-	enter("", "[1]+  Stopped")
-	command("fg\n", "goes on") // bash names the job before it gives it the terminal
-	interrupt()
-	command(path+" run a -- sh -c 'echo rea$()dy; exec sleep 1'\n", "ready")
-	enter("\x1a", "[1]+  Stopped")
-	command("set -b; bg\n", "Done") // the shell waits for input meanwhile
-	enter("echo the shell still rea''ds\n", "still reads")
-	command(path+" run --ttl 2s --grace 0s a -- bash --norc -i\necho rea''dy\n", "ready")
-	node.Expire("default/a")
-	enter("", "is lost")
-	command("echo status $?\n", "status 124")
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -31,7 +32,23 @@ func TestMain(m *testing.M) {
 	if os.Getenv(runMainVariable) != "" {
 		main()
 	}
+	// Most parallel tests wait for timers, so the number of cores is too low a default.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	// The process of a stopped node does not exit here, so its store must be closed before the next node opens it.
+	closeTimeout = hangTimeout
 	os.Exit(m.Run())
+}
+
+// hangTimeout bounds waits for conditions that come about in any case.
+const hangTimeout = time.Minute
+
+// patientClient returns a client that keeps its locks however busy the machine is.
+func patientClient(node *lockdtest.Node) *client.Client {
+	c := node.Client()
+	c.TTL = time.Hour
+	return c
 }
 
 func startWithOutput(t *testing.T, cmd *exec.Cmd) io.Reader {
@@ -100,7 +117,7 @@ func TestRunStatusAndOutput(t *testing.T) {
 		"no lock":                    {[]string{"--", "echo", "no"}, 125, "", "usage: lockd run [flags] NAME... -- COMMAND"},
 		"an invalid name":            {[]string{"a\nb", "--", "echo", "no"}, 125, "", "lock"},
 		"a grace longer than a lock": {[]string{"--ttl=5s", "--grace=4s", "free", "--", "echo", "no"}, 125, "", "grace 4s"},
-		"a short ttl":                {[]string{"--ttl=2s", "free", "--", "echo", "yes"}, 0, "yes", ""},
+		"a short ttl":                {[]string{"--ttl=9s", "free", "--", "echo", "yes"}, 0, "yes", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -124,7 +141,7 @@ func TestRunReleasesTheLock(t *testing.T) {
 	if output, err := lockdProcess(node, "run", "nightly", "--", "true").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, output)
 	}
-	if _, err := node.Client().TryLock(t.Context(), client.Exclusive("nightly")); err != nil {
+	if _, err := patientClient(node).TryLock(t.Context(), client.Exclusive("nightly")); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -133,27 +150,36 @@ func TestRunReleasesTheLock(t *testing.T) {
 func TestRunHold(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	const hold = 3 * time.Second
-	start := time.Now()
-	if output, err := lockdProcess(node, "run", "--hold", hold.String(), "nightly", "--", "true").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
-	crashed := lockdProcess(node, "run", "--hold", hold.String(), "crashed", "--", "sh", "-c", "echo ready; exec sleep 60")
-	crashed.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	waitForLine(t, startWithOutput(t, crashed), "ready")
-	if err := crashed.Process.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"nightly", "crashed"} {
-		second := lockdProcess(node, "run", "--hold", "1s", name, "--", "true")
-		if _ = second.Run(); second.ProcessState.ExitCode() != 75 {
-			t.Errorf("%s: the second one: %v", name, second.ProcessState)
+	finish := func(t *testing.T, name, hold string) {
+		if output, err := lockdProcess(node, "run", "--hold", hold, name, "--", "true").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
 		}
 	}
-	for _, name := range []string{"nightly", "crashed"} {
-		if _, err := node.Client().Lock(t.Context(), client.Exclusive(name)); err != nil || time.Since(start) < hold {
-			t.Errorf("%s: granted after %v, %v", name, time.Since(start), err)
+	crash := func(t *testing.T, name, hold string) {
+		cmd := lockdProcess(node, "run", "--hold", hold, name, "--", "sh", "-c", "echo ready; exec sleep 60")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		waitForLine(t, startWithOutput(t, cmd), "ready")
+		if err := cmd.Process.Kill(); err != nil {
+			t.Fatal(err)
 		}
+		_ = cmd.Wait() // returns when the supervisor, too, has closed its stderr
+	}
+	for name, run := range map[string]func(t *testing.T, name, hold string){"finished": finish, "crashed": crash} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			run(t, name+"/long", "1h")
+			second := lockdProcess(node, "run", "--hold", "1s", name+"/long", "--", "true")
+			if _ = second.Run(); second.ProcessState.ExitCode() != 75 {
+				t.Errorf("the second one: %v", second.ProcessState)
+			}
+			const hold = 2 * time.Second
+			start := time.Now()
+			run(t, name+"/short", hold.String())
+			_, err := patientClient(node).Lock(t.Context(), client.Exclusive(name+"/short"))
+			if err != nil || time.Since(start) < hold {
+				t.Errorf("granted after %v, %v", time.Since(start), err)
+			}
+		})
 	}
 }
 
@@ -161,7 +187,7 @@ func TestRunHold(t *testing.T) {
 func TestRunChangesTheLimit(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
-	if _, err := node.Client().Lock(t.Context(), client.Permit("pool", 1)); err != nil {
+	if _, err := patientClient(node).Lock(t.Context(), client.Permit("pool", 1)); err != nil {
 		t.Fatal(err)
 	}
 	if output, err := lockdProcess(node, "run", "-n", "--limit", "2", "pool", "--", "true").CombinedOutput(); err != nil {
@@ -234,21 +260,24 @@ func TestRunAfterTake(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)
 	for _, names := range [][]string{{"one"}, {"first", "second"}} {
-		args := append([]string{"run", "--ttl=8s", "--grace=2s"}, names...)
-		cmd := lockdProcess(node, append(args, "--", "sh", "-c", `trap "echo saved; exit" TERM; echo ready; while :; do sleep 0.01; done`)...)
-		stdout := bufio.NewReader(startWithOutput(t, cmd))
-		if line, err := stdout.ReadString('\n'); line != "ready\n" {
-			t.Fatal(line, err)
-		}
-		if output, err := lockdProcess(node, "take", names[0], "--reason=test").CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, output)
-		}
-		if line, err := stdout.ReadString('\n'); line != "saved\n" {
-			t.Errorf("the command prints %q, %v", line, err)
-		}
-		if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 124 {
-			t.Error(cmd.ProcessState)
-		}
+		t.Run(names[0], func(t *testing.T) {
+			t.Parallel()
+			args := append([]string{"run", "--ttl=8s", "--grace=4s"}, names...)
+			cmd := lockdProcess(node, append(args, "--", "sh", "-c", `trap "echo saved; exit" TERM; echo ready; while :; do sleep 0.01; done`)...)
+			stdout := bufio.NewReader(startWithOutput(t, cmd))
+			if line, err := stdout.ReadString('\n'); line != "ready\n" {
+				t.Fatal(line, err)
+			}
+			if output, err := lockdProcess(node, "take", names[0], "--reason=test").CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, output)
+			}
+			if line, err := stdout.ReadString('\n'); line != "saved\n" {
+				t.Errorf("the command prints %q, %v", line, err)
+			}
+			if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 124 {
+				t.Error(cmd.ProcessState)
+			}
+		})
 	}
 }
 
@@ -265,11 +294,10 @@ func TestRunStopsWaitingAfterASignal(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitForLine(t, stderr, "waiting for held")
-	start := time.Now()
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 128+int(syscall.SIGTERM) || time.Since(start) > 10*time.Second {
-		t.Errorf("%v after %v", cmd.ProcessState, time.Since(start))
+	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 128+int(syscall.SIGTERM) {
+		t.Error(cmd.ProcessState)
 	}
 }

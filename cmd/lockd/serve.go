@@ -33,9 +33,11 @@ import (
 const (
 	handOverTimeout = 2 * time.Second // for the transfer of all leaderships to other nodes
 	answerTimeout   = 4 * time.Second // for the responses to open requests
-	closeTimeout    = 2 * time.Second // for closing the store
 	auditTimeout    = time.Second     // for the last lines of the audit log
 )
+
+// closeTimeout is the limit of the step that closes the store. Tests that restart a node in one process raise it.
+var closeTimeout = 2 * time.Second
 
 // withConfig returns a command that runs with the configuration of a node.
 func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer) error) func(*pflag.FlagSet) cli.RunFunc {

@@ -79,6 +79,7 @@ func (s *served) acquire(t *testing.T, body string) (int, map[string]any) {
 }
 
 func TestNodeKeepsItsLocksOverARestart(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
 	status, grant := node.acquire(t, `{"ttl":"5m"}`)
@@ -130,12 +131,14 @@ func TestNodeTellsSystemdItsState(t *testing.T) {
 }
 
 func TestNodeThatCannotJoinStops(t *testing.T) {
+	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+	dead := proc.RefusingAddress(t)
 	read, logs := io.Pipe()
 	status := make(chan int, 1)
 	go func() {
-		status <- cli.Run(ctx, program(), withCommand([]string{"serve", "--name=n4", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--data-dir", t.TempDir(), "--join=127.0.0.1:1", "--log-format=json"}), io.Discard, logs)
+		status <- cli.Run(ctx, program(), withCommand([]string{"serve", "--name=n4", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--data-dir", t.TempDir(), "--join", dead, "--log-format=json"}), io.Discard, logs)
 		logs.Close()
 	}()
 	for lines := bufio.NewScanner(read); lines.Scan(); {
@@ -200,6 +203,7 @@ func TestNodeShowsItsMetrics(t *testing.T) {
 }
 
 func TestTimeOfTheLastBackupOutlivesTheProcess(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	node := start(t, io.Discard, "--data-dir", dir)
 	defer func() { node.stop() }()
@@ -250,6 +254,7 @@ func TestNodeServesClientsOfConsul(t *testing.T) {
 
 // A backup and a process that may not join are in the audit log.
 func TestNodeWritesItsAuditLog(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "audit.json")
 	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--audit-log", file)
 	if status := node.statusAs(t, "", "GET", "/v1/cluster/backup"); status != http.StatusOK {
@@ -347,6 +352,7 @@ func (s stuck) Write(b []byte) (int, error) {
 
 // A node must work even if its stdout and stderr are blocked pipes.
 func TestNodeWorksWithABlockedOutput(t *testing.T) {
+	t.Parallel()
 	blocked := stuck{make(chan struct{})}
 	defer close(blocked.released)
 	node := start(t, blocked, "--data-dir", t.TempDir(), "--log-level=debug")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"testing"
+	"testing/synctest"
 )
 
 // stuck is a writer that blocks until it is released.
@@ -15,12 +16,14 @@ func (s stuck) Write(b []byte) (int, error) {
 }
 
 func TestClosingAStuckLogIsBounded(t *testing.T) {
-	s := stuck{make(chan struct{})}
-	w := NewLogWriter(s, nil, nil)
-	w.Write([]byte("a line\n"))
-	w.Close() // returns, or the test times out
-	close(s.released)
-	<-w.flushed // the goroutine ends when the write returns
+	synctest.Test(t, func(t *testing.T) {
+		s := stuck{make(chan struct{})}
+		w := NewLogWriter(s, nil, nil)
+		w.Write([]byte("a line\n"))
+		w.Close() // returns, or the test times out
+		close(s.released)
+		<-w.flushed // the goroutine ends when the write returns
+	})
 }
 
 func TestClosedLogDropsLines(t *testing.T) {

@@ -4,13 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -48,11 +49,24 @@ func TestDocumentsHaveTheVerbsOfCluster(t *testing.T) {
 	}
 }
 
+// handlerTransport passes requests to a handler without a network. If it is nil, the responses are lost.
+type handlerTransport http.HandlerFunc
+
+// RoundTrip implements http.RoundTripper.
+func (h handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if h == nil {
+		return nil, io.ErrUnexpectedEOF
+	}
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), nil
+}
+
 // The command must not report a change as refused if the cluster has possibly accepted
 // it.
 func TestClusterReportsUnknownOutcomes(t *testing.T) {
 	answers := map[string]http.HandlerFunc{
-		"answer lost": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"answer lost": nil,
 		"a proxy":     func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
 		"unknown": func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusGatewayTimeout)
@@ -65,19 +79,19 @@ func TestClusterReportsUnknownOutcomes(t *testing.T) {
 	}
 	for name, answer := range answers {
 		t.Run(name, func(t *testing.T) {
-			server := httptest.NewServer(answer)
-			defer server.Close()
-			for _, dry := range []bool{false, true} {
-				c := clusterCall{dryRun: dry}
-				c.nodes.addrs = []string{server.URL}
-				err := c.runnable(func(ctx context.Context) error {
-					c.callTimeout = 100 * time.Millisecond
-					return c.addGroups(ctx)
-				})(t.Context(), &cli.Call{Flags: new(pflag.FlagSet), Args: []string{"4"}})
-				if err == nil || errors.Is(err, errOutcomeUnknown) != (name != "not done" && !dry) {
-					t.Errorf("dry %v: %v", dry, err)
+			synctest.Test(t, func(t *testing.T) {
+				for _, dry := range []bool{false, true} {
+					c := clusterCall{dryRun: dry}
+					c.nodes.addrs = []string{"127.0.0.1:0"}
+					err := c.runnable(func(ctx context.Context) error {
+						c.client.HTTPClient = &http.Client{Transport: handlerTransport(answer)}
+						return c.addGroups(ctx)
+					})(t.Context(), &cli.Call{Flags: new(pflag.FlagSet), Args: []string{"4"}})
+					if err == nil || errors.Is(err, errOutcomeUnknown) != (name != "not done" && !dry) {
+						t.Errorf("dry %v: %v", dry, err)
+					}
 				}
-			}
+			})
 		})
 	}
 }
