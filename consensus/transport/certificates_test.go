@@ -279,8 +279,8 @@ func TestAnotherNodeAnswers(t *testing.T) {
 // Connections and streams on which nothing arrives must end soon, so that they cannot
 // use up the files of the process.
 func TestIdleConnectionsEnd(t *testing.T) {
-	onEachNetwork(t, func(t *testing.T, n network) {
-		t.Parallel() // each connection ends after a second
+	useRealLimits(t)
+	onEachVirtualNetwork(t, func(t *testing.T, n network) {
 		cfg := configs(t, n, 1)[0]
 		startNode(t, cfg, &fakeHandler{})
 		addr := cfg.Listener.Addr().String()

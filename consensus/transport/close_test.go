@@ -32,7 +32,9 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 		return err
 	}
 	nodes := startNodes(t, loopback{}, &fakeHandler{}, server, &fakeHandler{})
-	nodes[0].SetPeerAddr(9, "127.0.0.1:1") // this peer never answers, so node 1 always tries to connect
+	silent := loopback{}.listen(t, 9)
+	defer silent.Close()
+	nodes[0].SetPeerAddr(9, silent.Addr().String()) // this peer never answers, so node 1 always tries to connect
 	ended := make(chan error, 2)
 	nodes[0].Call(2, []byte("wait"), func(_ []byte, err error) { ended <- err })
 	source, feed := io.Pipe()

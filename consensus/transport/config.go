@@ -41,12 +41,12 @@ const (
 	chunkBytes = 256 << 10
 )
 
-const (
+// These limits are variables, so that tests in real time can raise them. Nothing else changes them.
+var (
 	// Every pingInterval, each side of a link checks whether the other one has sent any
 	// data. After maxSilentTicks checks in a row without data, about an election timeout,
 	// the link is dead. Checks are counted instead of time, so that a process that was
 	// paused does not blame its peers.
-	pingInterval   = 250 * time.Millisecond
 	maxSilentTicks = 4
 	// handshakeTimeout limits the time for connecting, for the exchange of certificates,
 	// and for that of hellos.
@@ -54,6 +54,10 @@ const (
 	// unusedConnTimeout ends a connection on which the client has no stream. Nodes open
 	// one at once.
 	unusedConnTimeout = 5 * time.Second
+)
+
+const (
+	pingInterval = 250 * time.Millisecond
 	// The pause between two attempts to connect grows from minReconnectPause to
 	// maxReconnectPause. If the peer connects to this node, the next attempt starts at
 	// once.

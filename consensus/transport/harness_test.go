@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -122,6 +123,28 @@ func onEachNetwork(t *testing.T, test func(t *testing.T, n network)) {
 	t.Run("certificates", func(t *testing.T) { test(t, encrypted{authority: testca.New(t)}) })
 	t.Run("issued certificates", func(t *testing.T) { test(t, newIssuing(t)) })
 	t.Run("pipes", func(t *testing.T) { test(t, newPipes()) })
+}
+
+// onEachVirtualNetwork runs a test in virtual time, with in-memory connections and each kind of certificates.
+func onEachVirtualNetwork(t *testing.T, test func(t *testing.T, n network)) {
+	run := func(name string, issuer func(*testing.T) network) {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, securedPipes{newPipes(), issuer(t)}) })
+		})
+	}
+	run("plain text", func(*testing.T) network { return loopback{} })
+	run("certificates", func(t *testing.T) network { return encrypted{authority: testca.New(t)} })
+	run("issued certificates", func(t *testing.T) network { return newIssuing(t) })
+}
+
+// securedPipes is an in-memory network with the certificates of another network.
+type securedPipes struct {
+	*pipes
+	issuer network
+}
+
+func (n securedPipes) certificates(t testing.TB, name string) *Certificates {
+	return n.issuer.certificates(t, name)
 }
 
 // network creates the listeners and connections of a test.

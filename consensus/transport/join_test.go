@@ -82,7 +82,7 @@ func TestJoinFails(t *testing.T) {
 		}
 	})
 	t.Run("a question that is too large", func(t *testing.T) {
-		if _, err := SendJoinRequest(ctx, nil, nil, "127.0.0.1:1", make([]byte, maxJoinBytes+1)); !errors.Is(err, ErrTooLarge) {
+		if _, err := SendJoinRequest(ctx, newPipes().dial, nil, "nowhere", make([]byte, maxJoinBytes+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -91,12 +91,12 @@ func TestFullQueueDropsAndReports(t *testing.T) {
 
 func TestMessagesToUnknownNodesAreReported(t *testing.T) {
 	told := make(chan uint64, 10)
-	nodes := startNodes(t, loopback{}, &fakeHandler{unreachable: func(to uint64) { told <- to }})
+	nodes := startNodes(t, newPipes(), &fakeHandler{unreachable: func(to uint64) { told <- to }})
 	nodes[0].SendMessages(9, numbered(1, 1))
 	if to := receive(t, "Unreachable", told); to != 9 {
 		t.Errorf("told of %d", to)
 	}
-	nodes[0].SetPeerAddr(8, "127.0.0.1:1")
+	nodes[0].SetPeerAddr(8, "nowhere")
 	nodes[0].SendMessages(8, numbered(1, 1))
 	if to := receive(t, "Unreachable", told); to != 8 {
 		t.Errorf("told of %d", to)

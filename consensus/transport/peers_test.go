@@ -148,6 +148,7 @@ func TestRemovedPeer(t *testing.T) {
 // The watchdog counts ticks instead of time. A process that was paused for long sees a
 // single late tick, and then reads the data that arrived meanwhile before the next tick.
 func TestWatchdog(t *testing.T) {
+	useRealLimits(t)
 	var w watchdog
 	for range maxSilentTicks - 1 {
 		if w.tick() {

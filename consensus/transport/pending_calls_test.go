@@ -196,13 +196,13 @@ func TestCallsAreBounded(t *testing.T) {
 
 // Call must not run done itself, because the caller may hold a lock that done needs.
 func TestCallToAnUnknownNode(t *testing.T) {
-	nodes := startNodes(t, loopback{}, &fakeHandler{})
+	nodes := startNodes(t, newPipes(), &fakeHandler{})
 	ended := make(chan error)
 	nodes[0].Call(9, nil, func(_ []byte, err error) { ended <- err })
 	if err := receive(t, "the error", ended); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)
 	}
-	nodes[0].SetPeerAddr(8, "127.0.0.1:1")
+	nodes[0].SetPeerAddr(8, "nowhere")
 	nodes[0].Call(8, nil, func(_ []byte, err error) { ended <- err })
 	if err := receive(t, "the error", ended); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)

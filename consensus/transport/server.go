@@ -31,6 +31,7 @@ const (
 var streamDesc = grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
 
 func newGRPCServer(t *Transport) *grpc.Server {
+	maxSilence := time.Duration(maxSilentTicks) * pingInterval
 	s := grpc.NewServer(
 		grpc.ForceServerCodecV2(rawCodec{}),
 		grpc.MaxRecvMsgSize(maxFrameBytes),
@@ -45,7 +46,9 @@ func newGRPCServer(t *Transport) *grpc.Server {
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		// Pings detect a dead link only on request streams. These keepalives also end
 		// other streams of a dead peer, such as an incomplete snapshot.
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: maxSilentTicks * pingInterval, Timeout: maxSilentTicks * pingInterval, MaxConnectionIdle: unusedConnTimeout}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			Time: maxSilence, Timeout: maxSilence, MaxConnectionIdle: unusedConnTimeout,
+		}),
 		grpc.WaitForHandlers(true))
 	stream := func(name string, serve func(grpc.ServerStream, Hello) error) grpc.StreamDesc {
 		d := streamDesc

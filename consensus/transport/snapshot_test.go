@@ -91,11 +91,11 @@ func TestSnapshotFails(t *testing.T) {
 
 func TestSnapshotToAnUnknownNode(t *testing.T) {
 	h, data := content(10)
-	nodes := startNodes(t, loopback{}, &fakeHandler{})
+	nodes := startNodes(t, newPipes(), &fakeHandler{})
 	if err := transfer(t, nodes[0], h, bytes.NewReader(data)); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)
 	}
-	nodes[0].SetPeerAddr(2, "127.0.0.1:1")
+	nodes[0].SetPeerAddr(2, "nowhere")
 	if err := transfer(t, nodes[0], h, bytes.NewReader(data)); !errors.Is(err, ErrUnreachable) {
 		t.Error(err)
 	}

@@ -15,6 +15,7 @@ import (
 // Both sides must notice within about an election timeout that a link is silent, although
 // it is not broken.
 func TestSilentLinkIsNoticed(t *testing.T) {
+	useRealLimits(t)
 	synctest.Test(t, func(t *testing.T) {
 		pipes := newPipes()
 		server, requests, cancels := silentServer()
@@ -54,11 +55,12 @@ func TestSilentLinkIsNoticed(t *testing.T) {
 // When a peer starts, it dials this node. This node must then dial at once, and not wait
 // for the end of its pause.
 func TestReturningPeerIsReachedAtOnce(t *testing.T) {
+	useRealLimits(t)
 	synctest.Test(t, func(t *testing.T) {
 		pipes := newPipes()
 		cfgs := configs(t, pipes, 2)
 		one := startNode(t, cfgs[0], &fakeHandler{})
-		time.Sleep(time.Hour)
+		time.Sleep(time.Minute) // the pauses reach maxReconnectPause
 		startNode(t, cfgs[1], &fakeHandler{})
 		started := time.Now()
 		waitLinks(t, one)
@@ -70,6 +72,7 @@ func TestReturningPeerIsReachedAtOnce(t *testing.T) {
 
 // A snapshot transfer without progress must end, because raft waits for its end (R21).
 func TestStalledSnapshotEnds(t *testing.T) {
+	useRealLimits(t)
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		nodes := startNodes(t, newPipes(), &fakeHandler{}, &fakeHandler{receiveSnapshot: func(_ uint64, _ SnapshotHeader, r io.Reader) error {
@@ -97,6 +100,7 @@ func TestStalledSnapshotEnds(t *testing.T) {
 // A receiver that never answers the hello must not keep raft waiting either: it sends this node
 // nothing until the transfer has ended (R21).
 func TestSnapshotToASilentNodeEnds(t *testing.T) {
+	useRealLimits(t)
 	synctest.Test(t, func(t *testing.T) {
 		var isSilent atomic.Bool
 		resume := make(chan struct{})
