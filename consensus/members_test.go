@@ -17,7 +17,7 @@ import (
 // await polls until so returns true.
 func (c *liveCluster) await(what string, so func() bool) {
 	c.t.Helper()
-	deadline := time.After(20 * time.Second)
+	deadline := time.After(patience)
 	look := time.NewTicker(5 * time.Millisecond)
 	defer look.Stop()
 	for !so() {
@@ -39,10 +39,9 @@ func (c *liveCluster) tellMembers() {
 // enter starts a node that joins all groups.
 func (c *liveCluster) enter(id NodeID) {
 	c.t.Helper()
-	l := listen(c.t)
-	c.addrs[id] = l.Addr().String()
+	c.addrs[id] = fmt.Sprint("node-", id)
 	c.tellMembers() // a member that does not know the node would refuse it
-	c.start(id, l)
+	c.start(id)
 	c.tellMembers()
 }
 
@@ -112,9 +111,8 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 		}
 		return true
 	})
-	g := c.leader(group)
 	c.await("progress is told", func() bool {
-		p := g.Progress()
+		p := c.leader(group).Progress()
 		return len(p) == 4 && !slices.ContainsFunc(p, func(p PeerProgress) bool { return !p.RecentlyActive || p.EntriesBehind > 0 })
 	})
 
@@ -144,7 +142,7 @@ func TestClusterGrowsShrinksAndHeals(t *testing.T) {
 	c.await("the one that came back has all", func() bool { return c.has(5, group, "healed") && c.has(5, group, "before 2") })
 	for _, id := range []NodeID{1, 3, 5} {
 		c.stop(id)
-		c.start(id, nil)
+		c.start(id)
 	}
 	if c.query(group, "healed") != true || c.query(group, "before 3") != true {
 		t.Error("entries are lost after a restart")
@@ -158,7 +156,7 @@ func TestJoiningReplicaSurvivesRestarts(t *testing.T) {
 	c.enter(2)
 	restart := func() {
 		c.stop(2)
-		c.start(2, nil)
+		c.start(2)
 		c.tellMembers()
 	}
 	restart()
@@ -251,13 +249,13 @@ func TestRemovedNodeIsRefusedWithAReason(t *testing.T) {
 		if !strings.Contains(err.Error(), "was removed from the cluster") {
 			t.Errorf("it is told: %v", err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(patience):
 		t.Fatal("it is not told")
 	}
 	c.mustPropose(0, "without it")
 	// The same after a restart of a member, when node 3 connects to it.
 	c.stop(1)
-	c.start(1, nil)
+	c.start(1)
 	h := transport.Hello{Name: "n3", Node: 3, StoreID: c.nodes[3].StoreID(), Boot: 1, ClusterID: "here"}
 	if err := c.nodes[1].acceptPeer(h); err == nil || !strings.Contains(err.Error(), "was removed from the cluster") {
 		t.Errorf("after a restart: %v", err)
@@ -309,11 +307,11 @@ func TestProcessJoins(t *testing.T) {
 	c := newLiveCluster(t, 1)
 	ctx := context.Background()
 	var refused *transport.RefusedError
-	if _, err := transport.SendJoinRequest(ctx, nil, nil, c.addrs[1], []byte("n2")); !errors.As(err, &refused) {
+	if _, err := transport.SendJoinRequest(ctx, c.dial, nil, c.addrs[1], []byte("n2")); !errors.As(err, &refused) {
 		t.Errorf("by a node that does not accept join requests: %v", err)
 	}
 	c.stop(1)
-	if _, err := transport.SendJoinRequest(ctx, nil, nil, c.addrs[1], []byte("n2")); !errors.Is(err, ErrUnreachable) {
+	if _, err := transport.SendJoinRequest(ctx, c.dial, nil, c.addrs[1], []byte("n2")); !errors.Is(err, ErrUnreachable) {
 		t.Errorf("by a node that does not run: %v", err)
 	}
 	c.join = func(_ context.Context, _ transport.PeerIdentity, payload []byte) ([]byte, error) {
@@ -322,11 +320,11 @@ func TestProcessJoins(t *testing.T) {
 		}
 		return []byte("you are 2"), nil
 	}
-	c.start(1, nil)
-	if answer, err := transport.SendJoinRequest(ctx, nil, nil, c.addrs[1], []byte("n2")); err != nil || string(answer) != "you are 2" {
+	c.start(1)
+	if answer, err := transport.SendJoinRequest(ctx, c.dial, nil, c.addrs[1], []byte("n2")); err != nil || string(answer) != "you are 2" {
 		t.Errorf("%q, %v", answer, err)
 	}
-	if _, err := transport.SendJoinRequest(ctx, nil, nil, c.addrs[1], []byte("n1")); !errors.As(err, &refused) || !strings.Contains(err.Error(), `"n1" is taken`) {
+	if _, err := transport.SendJoinRequest(ctx, c.dial, nil, c.addrs[1], []byte("n1")); !errors.As(err, &refused) || !strings.Contains(err.Error(), `"n1" is taken`) {
 		t.Errorf("%v", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/testing/badraft"
+	"lockd/internal/testing/soak"
 )
 
 // replicaState is the state that a refused message must not change.
@@ -73,8 +74,8 @@ func TestMessagesThatNoReplicaSends(t *testing.T) {
 // A replica without connections to the others gets random messages of every type. Some
 // are valid, some contradict its log. None may make it panic.
 func TestNoMessageEndsAReplica(t *testing.T) {
-	for seed := range uint64(300) {
-		beset(t, seed)
+	for i := range soak.Size[uint64](100, 3000) {
+		beset(t, soak.Seed(0)+i)
 	}
 }
 

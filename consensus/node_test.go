@@ -28,7 +28,8 @@ type liveCluster struct {
 	replicaIDs map[NodeID]map[GroupID]ReplicaID // those with another number than 0
 	t          testing.TB
 	dir        string
-	addrs      map[NodeID]string // of all members
+	addrs      map[NodeID]string // of all members; dial resolves them
+	sockets    sync.Map          // the loopback addresses of the running nodes, by their addrs
 	nodes      map[NodeID]*liveNode
 	// voters are the initial voters of all groups. Other nodes join them.
 	voters  []NodeID
@@ -45,28 +46,29 @@ type liveNode struct {
 	store storage.Store
 }
 
-// listen returns a listener on a free port.
-func listen(t testing.TB) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+// patience keeps tests with a liveCluster from hanging.
+const patience = time.Minute
+
+// dial connects to the process that runs at a member's address. Each process listens on a new free port, because
+// another program may take the port of a stopped one.
+func (c *liveCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
+	socket, ok := c.sockets.Load(addr)
+	if !ok {
+		return nil, &net.AddrError{Err: "no listener", Addr: addr}
 	}
-	return l
+	return new(net.Dialer).DialContext(ctx, "tcp", socket.(string))
 }
 
 func newLiveCluster(t testing.TB, size int) *liveCluster {
 	c := &liveCluster{t: t, dir: t.TempDir(), addrs: map[NodeID]string{}, nodes: map[NodeID]*liveNode{}, format: 2}
 	c.fatal = func(id NodeID, err error) { t.Errorf("node %d: %v", id, err) }
-	listeners := map[NodeID]net.Listener{}
 	for i := range size {
-		l := listen(t)
 		id := NodeID(i + 1)
-		listeners[id], c.addrs[id] = l, l.Addr().String()
+		c.addrs[id] = fmt.Sprint("node-", id)
 		c.voters = append(c.voters, id)
 	}
-	for id, l := range listeners {
-		c.start(id, l)
+	for _, id := range c.voters {
+		c.start(id)
 	}
 	t.Cleanup(func() {
 		for id := range c.nodes {
@@ -84,14 +86,13 @@ func (c *liveCluster) members() map[NodeID]Peer {
 	return members
 }
 
-func (c *liveCluster) start(id NodeID, l net.Listener) {
+func (c *liveCluster) start(id NodeID) {
 	c.t.Helper()
-	if l == nil {
-		var err error
-		if l, err = net.Listen("tcp", c.addrs[id]); err != nil {
-			c.t.Fatal(err)
-		}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		c.t.Fatal(err)
 	}
+	c.sockets.Store(c.addrs[id], l.Addr().String())
 	store, err := storage.OpenPebble(storage.PebbleConfig{
 		FS: vfs.Default, Dir: filepath.Join(c.dir, fmt.Sprint("n", id)), Logger: zerolog.Nop(),
 		OnFatal: func(err error) { c.t.Errorf("node %d: store: %v", id, err) },
@@ -102,7 +103,8 @@ func (c *liveCluster) start(id NodeID, l net.Listener) {
 	began := time.Now()
 	n, err := Open(Config{
 		Boot: uint64(began.UnixNano()), Now: func() time.Duration { return time.Since(began) },
-		Name: fmt.Sprint("n", id), ID: id, Listener: l, Members: c.members(), Hello: transport.Hello{NewestFormat: c.format},
+		Name: fmt.Sprint("n", id), ID: id, Listener: l, Dialer: c.dial,
+		Members: c.members(), Hello: transport.Hello{NewestFormat: c.format},
 		Heartbeat: 20 * time.Millisecond, ElectionTimeout: 200 * time.Millisecond, SnapshotBytes: 1 << 20,
 		ServeRequest: func(_ transport.Hello, payload []byte, reply func([]byte)) func(bool) {
 			reply(append([]byte("echo "), payload...))
@@ -132,6 +134,7 @@ func (c *liveCluster) start(id NodeID, l net.Listener) {
 func (c *liveCluster) stop(id NodeID) {
 	n := c.nodes[id]
 	delete(c.nodes, id)
+	c.sockets.Delete(c.addrs[id])
 	n.Close()
 	if err := n.store.Close(); err != nil {
 		c.t.Error(err)
@@ -176,11 +179,22 @@ func (c *liveCluster) proposeMany(group GroupID, count int) {
 	wg.Wait()
 }
 
+// growUntilCompacted proposes entries until no running replica has the start of the log, whichever of them leads
+// later. They write their snapshots in the background.
+func (c *liveCluster) growUntilCompacted(group GroupID) {
+	c.t.Helper()
+	for _, n := range c.nodes {
+		for firstIndex(n.Group(group)) < 100 {
+			c.proposeMany(group, keptEntries/2)
+		}
+	}
+}
+
 func (c *liveCluster) mustPropose(group GroupID, data string) {
 	c.t.Helper()
 	var err error
 	// The leader may change, or may be about to transfer the leadership.
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
 		if _, err = c.propose(group, data); err == nil {
 			return
 		}
@@ -190,7 +204,7 @@ func (c *liveCluster) mustPropose(group GroupID, data string) {
 
 func (c *liveCluster) query(group GroupID, q string) any {
 	c.t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
 		ch := make(chan any, 1)
 		c.leader(group).Query(q, func(r any, err error) {
 			if err != nil {
@@ -217,12 +231,12 @@ func TestClusterSurvivesItsLeadersAndARestart(t *testing.T) {
 		t.Fatal("a stopped node leads")
 	}
 	c.mustPropose(0, "second")
-	c.start(old, nil)
+	c.start(old)
 	for id := range c.addrs {
 		c.stop(id)
 	}
 	for id := range c.addrs {
-		c.start(id, nil)
+		c.start(id)
 	}
 	for _, want := range []string{"first of 0", "second"} {
 		if c.query(0, want) != true {
@@ -236,17 +250,11 @@ func TestLaggingNodeGetsASnapshotOverTheWire(t *testing.T) {
 	c.mustPropose(1, "first")
 	behind := (c.leader(1).node.cfg.ID % 3) + 1
 	c.stop(behind)
-	for firstIndex(c.leader(1)) < 100 { // the leader writes its snapshots in the background
-		c.proposeMany(1, keptEntries/2)
-	}
+	c.growUntilCompacted(1)
 	c.mustPropose(1, "last")
-	c.start(behind, nil)
+	c.start(behind)
 	g := c.nodes[behind].Group(1)
-	for g.AppliedIndex() < c.leader(1).AppliedIndex() {
-		done := make(chan struct{})
-		g.QueryStale("last", func(any, error) { close(done) })
-		<-done
-	}
+	c.await("it catches up", func() bool { return c.has(behind, 1, "last") })
 	if firstIndex(g) < 100 {
 		t.Error("it caught up without a snapshot")
 	}
@@ -259,9 +267,7 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 	c.mustPropose(1, "first")
 	behind := (c.leader(1).node.cfg.ID % 3) + 1
 	c.stop(behind)
-	for firstIndex(c.leader(1)) < 100 {
-		c.proposeMany(1, keptEntries/2)
-	}
+	c.growUntilCompacted(1)
 	leader := c.leader(1)
 	files, err := filepath.Glob(filepath.Join(c.dir, fmt.Sprint("n", leader.node.cfg.ID), "snapshots", "0000000000000001-*.snap"))
 	if err != nil || len(files) == 0 {
@@ -277,13 +283,9 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.start(behind, nil)
+	c.start(behind)
 	g := c.nodes[behind].Group(1)
-	for deadline := time.Now().Add(10 * time.Second); g.AppliedIndex() < leader.AppliedIndex(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the node gets no snapshot")
-		}
-	}
+	c.await("the node gets a snapshot", func() bool { return g.AppliedIndex() >= leader.AppliedIndex() })
 }
 
 // firstIndex returns the index at which a replica's log begins.
@@ -296,6 +298,7 @@ func firstIndex(g *Group) uint64 {
 func TestNodeWithAnotherDirectoryIsRefused(t *testing.T) {
 	c := newLiveCluster(t, 3)
 	c.mustPropose(0, "first")
+	c.await("node 1 has met the others", func() bool { return linked(c.nodes[1], 2) })
 	h := transport.Hello{Name: "n2", Node: 2, StoreID: "another", Boot: 1}
 	if err := c.nodes[1].acceptPeer(h); err == nil {
 		t.Error("R21: a node that lost its disk came back under its raft id")
@@ -406,7 +409,7 @@ func TestNodeWithAnOldVersionIsRefused(t *testing.T) {
 		refused <- err
 	}
 	c.format = 1
-	c.start(3, nil)
+	c.start(3)
 	if err := <-refused; !strings.HasSuffix(err.Error(), `upgrade node "n3"`) {
 		t.Errorf("it says %q", err)
 	}

@@ -371,3 +371,20 @@ func TestEmptyDiskUnderAnOldIDIsRefusedByNewerNodes(t *testing.T) {
 		t.Errorf("%v, %+v", err, r.Members()[2])
 	}
 }
+
+// A removed node still counts itself as a member. It must end when most of the others refuse it, even if they are
+// only half of all members.
+func TestNodeEndsWhenMostOtherMembersRefuseIt(t *testing.T) {
+	names := []string{"n1", "n2", "n3", "n4", "n5"}
+	for members, needed := range map[int]int{3: 2, 4: 2, 5: 3} {
+		r, err := OpenPeerRegistry(memstore.New(), "n1", 1, 1, "c", peers(names[:members]...), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for refusals := 1; refusals <= needed; refusals++ {
+			if ends, _ := r.RefusedByPeer(NodeID(1 + refusals)); ends != (refusals == needed) {
+				t.Errorf("%d members, %d refusals: the node ends: %v", members, refusals, ends)
+			}
+		}
+	}
+}
