@@ -316,3 +316,20 @@ func TestGuardRefusesLateWritersAndCountsLostUpdates(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }
+
+// A read can see some holders of a forced release only if the release needed several entries.
+func TestForcedReleaseInParts(t *testing.T) {
+	for _, isInParts := range []bool{true, false} {
+		forced := force(20, 50, OutcomeDone, 1, 2)
+		forced.Answer.IsInParts = isInParts
+		second := held("b", 2)
+		second.Mode = ModeShared
+		_, err := CheckLocks([]Operation{
+			in(got(0, 10, "a", 1), ModeShared, 0, 0), in(got(0, 10, "b", 2), ModeShared, 0, 0),
+			forced, read(30, 40, 2, second),
+		}, time.Minute)
+		if (err == nil) != isInParts {
+			t.Errorf("in parts: %v; got %v", isInParts, err)
+		}
+	}
+}
