@@ -2,6 +2,7 @@ package moves
 
 import (
 	"flag"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,6 +10,9 @@ import (
 )
 
 var large = flag.Bool("model.large", false, "explore larger configurations too")
+
+// maxStates limits the small configurations that are explored completely. The tag slow lifts the limit.
+var maxStates = 20_000
 
 var (
 	empty        = Config{MoveCount: 3}
@@ -59,9 +63,14 @@ var larger = []suffices{
 		Config{MoveCount: 3, UsesTwoChunks: true, HasLeaseInside: true, LeaseMayExpire: true, HasRival: true, TokenLimit: 2}, 4262340},
 }
 
+// affordable returns the configurations with at most maxStates states.
+func affordable(tests []suffices) []suffices {
+	return slices.DeleteFunc(slices.Clone(tests), func(s suffices) bool { return s.states > maxStates })
+}
+
 // TestRulesSuffice explores every configuration with all rules.
 func TestRulesSuffice(t *testing.T) {
-	tests := small
+	tests := affordable(small)
 	if *large {
 		tests = append(small, larger...)
 	}
@@ -210,7 +219,7 @@ func TestChunkCountIsRedundant(t *testing.T) {
 // TestComesToRest shows that the steps that are not chosen have no cycles. So they lead
 // from each state to a quiet one, and the check of quiet states covers every run.
 func TestComesToRest(t *testing.T) {
-	for _, test := range small {
+	for _, test := range affordable(small) {
 		m := test.config.Model()
 		d := m.NewDescent()
 		m.CheckState = func(s State, _ bool) string {

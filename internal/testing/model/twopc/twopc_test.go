@@ -2,11 +2,15 @@ package twopc
 
 import (
 	"flag"
+	"slices"
 	"strings"
 	"testing"
 )
 
 var large = flag.Bool("model.large", false, "explore larger configurations too")
+
+// maxStates limits the small configurations that are explored completely. The tag slow raises the limit.
+var maxStates = 50_000
 
 // The configurations. In Locks, 1 is the first participant, 2 the second, and 3 both.
 var (
@@ -52,9 +56,14 @@ var larger = []suffices{
 		Config{Locks: []numberSet{3, 3}, TokenLimit: 2, HasRival: true, HasReleases: true, WaitsInQueue: true}, 14920267},
 }
 
+// affordable returns the configurations with at most maxStates states.
+func affordable(tests []suffices) []suffices {
+	return slices.DeleteFunc(slices.Clone(tests), func(s suffices) bool { return s.states > maxStates })
+}
+
 // TestRulesSuffice explores every configuration with all rules.
 func TestRulesSuffice(t *testing.T) {
-	tests := small
+	tests := affordable(small)
 	if *large {
 		tests = append(small, larger...)
 	}
@@ -131,8 +140,11 @@ func TestRulesAreNeeded(t *testing.T) {
 // have no cycles. All messages may be lost in any state, so a quiet state follows every
 // state, and the check of quiet states covers every run.
 func TestComesToRest(t *testing.T) {
-	for _, config := range []Config{two, waiting, retry, sharing, readers} {
-		m := config.Model()
+	for _, test := range affordable(small) {
+		if test.states > 150_000 {
+			continue // the search keeps whole states in memory
+		}
+		m := test.config.Model()
 		d := m.NewDescent()
 		m.CheckState = func(s State, _ bool) string {
 			if s.sentMessages == (messageSet{}) && !d.AlwaysEnds(s) {

@@ -1,0 +1,7 @@
+//go:build slow
+
+package moves
+
+import "math"
+
+func init() { maxStates = math.MaxInt }
