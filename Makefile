@@ -1,10 +1,12 @@
-# The build tags of tests that need more than Go; docs/testing.md describes them.
-TAGS := docker,promtool,chaos,curl,upgrade,browser,systemd
+# The build tags of tests; docs/testing.md describes them.
+TAGS := slow,soak,python,docker,promtool,chaos,curl,upgrade,browser,systemd
 
-# How long "make sim" tries new seeds, and "make lifetime" new faults.
-FOR := 1m
+# The Go modules. Suites with dependencies of their own have their own.
+MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
 
-.PHONY: run test lint lint-lifetime lint-compat sim lifetime ci
+# FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS selects steps of ci and soak.
+
+.PHONY: run test lint lint-scripts ci soak sim lifetime
 
 run:
 	go run ./cmd/lockd
@@ -13,30 +15,28 @@ test:
 	go test ./...
 
 lint:
-	@files=$$(gofmt -l .); test -z "$$files" || { echo "not formatted: $$files"; exit 1; }
+	@files=$$(gofmt -l .) && test -z "$$files" || { echo "not formatted: $$files"; exit 1; }
 	go vet ./...
-	go vet -tags $(TAGS) ./...
-	go tool staticcheck -tags $(TAGS) ./...
+	@staticcheck=$$(go tool -n staticcheck) && for module in $(MODULES); do \
+		echo "go mod tidy, go vet and staticcheck in $$module"; \
+		(cd $$module && go mod tidy -diff && go vet -tags $(TAGS) ./... && "$$staticcheck" -tags $(TAGS) ./...) || exit 1; \
+	done
 
-# test/lifetime is a module of its own, with a driver in Python. flake8 and mypy are Debian's.
-lint-lifetime:
-	go mod tidy -C test/lifetime -diff
-	go vet -C test/lifetime ./...
-	staticcheck=$$(go tool -n staticcheck) && cd test/lifetime && "$$staticcheck" ./...
+# The linters are Debian's.
+lint-scripts:
+	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh
 	/usr/bin/flake8 --max-line-length 120 test/lifetime/driver.py
 	MYPYPATH=client/python /usr/bin/mypy --strict --allow-untyped-calls --follow-imports silent \
 		--cache-dir /dev/null test/lifetime/driver.py
 
-lint-compat:
-	go mod tidy -C test/compat -diff
-	go vet -C test/compat -tags upgrade ./...
-	staticcheck=$$(go tool -n staticcheck) && cd test/compat && "$$staticcheck" -tags upgrade ./...
+ci:
+	.ci/run $(STEPS)
+
+soak:
+	FOR=$(FOR) .ci/soak $(STEPS)
 
 sim:
-	go test ./internal/testing/sim -run TestSeeds -sim.seed 0 -sim.for $(FOR) -v -count=1 -timeout 0
+	go test ./internal/testing/sim -run TestSeeds -sim.seed 0 -sim.for $(or $(FOR),1m) -v -count=1 -timeout 0
 
 lifetime:
-	go test -C test/lifetime -v -count=1 -timeout 0 . -lifetime.duration $(FOR)
-
-ci:
-	.ci/run
+	FOR=$(FOR) .ci/soak lifetime

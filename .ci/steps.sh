@@ -1,0 +1,83 @@
+# shellcheck shell=bash
+# What .ci/run and .ci/soak share. A step NAME is a function step_NAME, which runs in the root of the repository.
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+
+# rapid would store a failing case in the source tree, and later runs would replay it in place of their seed.
+export RAPID_NOFAILFILE=true
+
+logs=$(mktemp -d) || exit 1
+trap 'rm -rf "$logs"' EXIT
+
+# check_steps exits unless each argument names one of the steps in $all_steps.
+check_steps() {
+  local name
+  for name in "$@"; do
+    if [[ " ${all_steps[*]:?} " != *" $name "* ]]; then
+      printf 'usage: %s [step...]\nThere is no step "%s". The steps are: %s\n' "$0" "$name" "${all_steps[*]}" >&2
+      exit 2
+    fi
+  done
+}
+
+# run_step runs a step and records its outcome. The output appears in one piece when the step is over, because other
+# steps may be running too.
+run_step() {
+  local name=$1 began=$SECONDS outcome=ok
+  printf -- '-- %s: started\n' "$name"
+  if ! ("step_$name") >"$logs/$name" 2>&1 </dev/null; then
+    outcome=FAILED
+    # Repeated at the end, where people look for it.
+    {
+      printf '\n%s:\n' "$name"
+      grep -E -A 8 'FAIL|panic:|DATA RACE' "$logs/$name" || tail -n 20 "$logs/$name"
+    } | grep -v '^ok' | head -n 80 >>"$logs/failures"
+  fi
+  printf '%-12s %-6s %4d s\n' "$name" "$outcome" $((SECONDS - began)) | tee -a "$logs/summary" >"$logs/$name.outcome"
+  flock "$logs/summary" cat <(printf '\n== %s\n' "$name") "$logs/$name" "$logs/$name.outcome"
+  [ "$outcome" = ok ]
+}
+
+# finish prints the outcome of all steps, and exits with status 1 if any has failed.
+finish() {
+  [ ! -e "$logs/failures" ] || cat "$logs/failures"
+  printf '\n'
+  cat "$logs/summary"
+  if [ -e "$logs/failures" ]; then
+    printf 'FAILED after %d s\n' "$SECONDS"
+    exit 1
+  fi
+  printf 'all checks passed in %d s\n' "$SECONDS"
+  exit 0
+}
+
+# install_tools installs the Debian packages whose commands are missing.
+install_tools() {
+  local tool missing=()
+  for tool in protoc:protobuf-compiler promtool:prometheus make:make curl:curl openssl:openssl python3:python3 \
+    man:man-db zsh:zsh fish:fish ip:iproute2 sqlite3:sqlite3 systemd-analyze:systemd systemd-nspawn:systemd-container \
+    mmdebstrap:mmdebstrap chromium:chromium nginx:nginx haproxy:haproxy /usr/bin/flake8:flake8 /usr/bin/mypy:mypy \
+    shellcheck:shellcheck docker:docker.io docker-compose:docker-compose; do
+    command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
+  done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  printf 'installing %s\n' "${missing[*]}"
+  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null
+}
+
+# race_tests runs "go test -race" with the given flags on the packages from its input.
+#
+# The race detector of Go 1.26 can crash in tests with synctest (https://go.dev/issue/78156). If that is all that went
+# wrong in a package, the package is tested once more.
+race_tests() {
+  local packages crashed output=$logs/race.output
+  mapfile -t packages
+  go test -race -count=1 "$@" "${packages[@]}" | tee "$output"
+  [ "${PIPESTATUS[0]}" -ne 0 ] || return 0
+  mapfile -t crashed < <(awk '
+    /ThreadSanitizer: CHECK failed/ { crash = 1 }
+    /^ *--- FAIL|DATA RACE/ { failure = 1 }
+    /^(ok|FAIL) *\t/ { if ($1 == "FAIL" && crash && !failure) print $2; crash = failure = 0 }' "$output")
+  [ ${#crashed[@]} -gt 0 ] && [ ${#crashed[@]} -eq "$(grep -c $'^FAIL\t' "$output")" ] || return 1
+  go test -race -count=1 "$@" "${crashed[@]}"
+}
