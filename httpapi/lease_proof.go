@@ -28,7 +28,8 @@ const (
 )
 
 // errNoSuchLease is returned for every secret without a valid proof.
-var errNoSuchLease = fmt.Errorf("%w: it never existed, has ended, or its secret is not as it was given out; make a new one", lease.ErrLeaseNotFound)
+var errNoSuchLease = fmt.Errorf("%w: it never existed, has ended, cannot be renewed after a restore, "+
+	"or its secret is not as it was given out; make a new one", lease.ErrLeaseNotFound)
 
 // errNewerLeaseKey is returned for a secret with the number of a key that this node does not
 // know yet. To refuse it as wrong would take the locks from a client that another node has

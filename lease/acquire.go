@@ -275,7 +275,8 @@ func (s *State) changesOwnerOrMetadata(a *acquireContext, owner string, metadata
 
 func refuseOwnerChange(name lockName) *leasepb.Result {
 	return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
-		"the lease has %v, or waits for it, with another owner or other metadata; leave them out, or release it first", name))
+		"the lease has %v, or waits for it, with another owner or other metadata; "+
+			"leave them out until all nodes are upgraded", name))
 }
 
 // unavailableLocks returns the requested locks that the lease needs and that cannot be

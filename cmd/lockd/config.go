@@ -157,7 +157,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases, "`number` of leases that callers with the same name may have in each group; 0: any")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits, "`number` of requests of callers with the same name that may wait at this node; 0: any")
 	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate, "`number` of requests per second that callers with the same name may send to this node, without renewals and releases; 0: any")
-	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts, "`names` that browsers and backups may use for this node in Host, besides localhost, IP addresses and the host of --advertise-listen")
+	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts, "`names` that browsers and "+
+		"backups may use for this node in Host, besides localhost, IP addresses and the host of --advertise-listen; "+
+		"a certificate from the cluster lists them too")
 	f.BoolVar(&c.Secure, "secure", c.Secure, "begin a new cluster that encrypts all connections and asks every caller for a token, or join one; the first token is in DATA-DIR/admin.token, the authority for clients in DATA-DIR/ca.pem")
 	f.BoolVar(&c.Insecure, "insecure", c.Insecure, "without encryption, also serve public addresses, and backups, access and cluster changes beyond loopback: "+
 		"everybody who can connect can read and change all locks")

@@ -64,8 +64,7 @@ func (e exposure) insecurityOf(node *sharding.Node) func() bool {
 // logPlainListeners warns of each listener that other machines can reach without encryption.
 func (e exposure) logPlainListeners(logger zerolog.Logger) {
 	message := "insecure: other machines can connect to this address without encryption, so it serves only loopback " +
-		"and private addresses, and backups, access and cluster changes only to loopback; " +
-		"start the node with --secure, or with --insecure in a network that you trust"
+		"and private addresses, and backups, access and cluster changes only to loopback; " + source.Advice
 	if e.hasInsecureFlag {
 		message = "--insecure: everybody who can connect to this address can read and change all locks; " +
 			"allow only trusted networks"

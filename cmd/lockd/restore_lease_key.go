@@ -38,7 +38,8 @@ func printLeaseKeyRules(stdout io.Writer, restored sharding.RestoreSummary) {
 	case restored.Leases == 0:
 		fmt.Fprintln(stdout, "The cluster has a new lease key.")
 	case restored.LeaseKeyGrace > 0:
-		fmt.Fprintf(stdout, "The cluster has a new lease key, and accepts the earlier one for %v.\n", restored.LeaseKeyGrace)
+		fmt.Fprintf(stdout, "The cluster has a new lease key, and accepts the earlier one for %v. "+
+			"That is --grace, or the longest TTL if that is longer.\n", restored.LeaseKeyGrace)
 	default:
 		fmt.Fprintln(stdout, "The cluster has a new lease key. The secret of a restored lease works while that lease "+
 			"lives. To end that sooner: lockd access rotate-lease-key")

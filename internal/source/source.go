@@ -11,9 +11,13 @@ import (
 type RefusedError struct{ rule, address string }
 
 func (e *RefusedError) Error() string {
-	return fmt.Sprintf("this listener has no encryption, so it %s, and not %s: "+
-		"start the node with --secure, or with --insecure in a network that you trust", e.rule, e.address)
+	return fmt.Sprintf("this listener has no encryption, so it %s, and not %s: connect through 127.0.0.1 on the "+
+		"node's machine, or use https:// if the cluster is secured; otherwise %s", e.rule, e.address, Advice)
 }
+
+// Advice says how to lift the restrictions. A node of an existing open cluster does not start with --secure alone.
+const Advice = "secure the cluster (a new one with --secure, an existing one with \"lockd access enable\"), " +
+	"or start the node with --insecure in a network that you trust"
 
 // CheckPrivate returns a *RefusedError unless remote, an IP address with a port, is a loopback, private or link-local
 // address.

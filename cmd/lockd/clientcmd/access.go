@@ -66,7 +66,11 @@ func accessCommand() *cobra.Command {
 // adminHTTPClient returns a client that sends all requests to the admin socket of a node.
 func adminHTTPClient(dir string) *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, datadir.AdminSocket))
+		conn, err := new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, datadir.AdminSocket))
+		if err != nil {
+			return nil, fmt.Errorf("%w; name the directory of a running node with --data-dir", err)
+		}
+		return conn, nil
 	}}}
 }
 
