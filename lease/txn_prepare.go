@@ -261,8 +261,13 @@ func (s *State) cancelSupersededRequests(a *acquireContext) *leasepb.Result {
 
 // refuseBlocked refuses an acquire that does not wait. If only intents of unfinished
 // transactions block its locks, it returns RESERVED: the caller can wait for these
-// transactions (R4).
+// transactions (R4). It also does so if an intent may have changed a holder's values, which LOCK_HELD would show (R28).
 func (s *State) refuseBlocked(blocked []lockName) *leasepb.Result {
+	for _, name := range blocked {
+		if x := s.lockRecord(name).intent; x != nil && x.updatesHolder {
+			return refuseReserved(x)
+		}
+	}
 	var reserved *intent
 	for _, w := range s.scratch.requestedLocks {
 		if !slices.Contains(blocked, w.lock) {
