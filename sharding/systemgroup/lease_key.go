@@ -29,7 +29,8 @@ func NewLeaseKey(random io.Reader) []byte {
 func hasNoGrace(k *shardpb.LeaseKey) bool { return len(k.Leases) > 0 && k.GraceMs == 0 }
 
 // rotateLeaseKey makes a new key prove all new secrets. The old one is accepted until
-// forgetLeaseKey. Keys from a backup that had no end get the same grace.
+// forgetLeaseKey. Keys from a backup end no later than that grace, because a rotation is how an operator reacts
+// to a leaked backup.
 func (s *StateMachine) rotateLeaseKey(index uint64, c *shardpb.RotateLeaseKey) *shardpb.SystemApplied {
 	// Only a rotation ends the other keys, so they must not prevent one.
 	inGrace := len(slices.DeleteFunc(slices.Clone(s.State.OldLeaseKeys), hasNoGrace))
@@ -42,7 +43,7 @@ func (s *StateMachine) rotateLeaseKey(index uint64, c *shardpb.RotateLeaseKey) *
 		return refusedResult(routing.RefusalQuotaExceeded, "%d old lease keys are still accepted", inGrace)
 	default:
 		for _, k := range s.State.OldLeaseKeys {
-			if hasNoGrace(k) {
+			if hasNoGrace(k) || len(k.Leases) > 0 && k.GraceMs > c.GraceMs {
 				edited(&s.State.OldLeaseKeys, k).GraceMs = c.GraceMs
 			}
 		}

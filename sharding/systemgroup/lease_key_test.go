@@ -112,3 +112,19 @@ func TestKeysFromBackupsLastUntilARotation(t *testing.T) {
 		t.Errorf("after the grace, the old keys are %+v", old)
 	}
 }
+
+func TestRotationShortensTheGraceOfKeysFromBackups(t *testing.T) {
+	s, _, _ := founded(t)
+	s.State.OldLeaseKeys = []*shardpb.LeaseKey{
+		{Number: 0, Secret: testLeaseKey(1), Leases: make([]byte, 20), GraceMs: 1000},
+		{Number: 1, Secret: testLeaseKey(1), Leases: make([]byte, 20), GraceMs: 86_400_000},
+		{Number: 2, Secret: testLeaseKey(1), GraceMs: 86_400_000}, // of an earlier rotation
+	}
+	s.State.LeaseKey = 3
+	applyAll(s, rotatingLeaseKey(4, 2))
+	for i, want := range []int64{1000, 60_000, 86_400_000, 60_000} {
+		if got := s.State.OldLeaseKeys[i].GraceMs; got != want {
+			t.Errorf("key %d has a grace of %d ms, want %d", i, got, want)
+		}
+	}
+}
