@@ -108,11 +108,13 @@ func LeaderOfNamespace(url, namespace string) string {
 // Eventually waits until a condition is true, and fails the test after the limit.
 func Eventually(t T, limit time.Duration, description string, condition func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(limit)
+	began := time.Now()
 	for !condition() {
-		if time.Now().After(deadline) {
+		waited := time.Since(began)
+		if waited > limit {
 			t.Fatalf("not within %s: %s", limit, description)
 		}
-		time.Sleep(5 * time.Millisecond) // polling interval
+		// Most conditions send requests, so a long wait polls less often.
+		time.Sleep(min(max(5*time.Millisecond, waited/50), 100*time.Millisecond))
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"lockd/internal/testing/soak"
 )
 
 // TesterHost is the host name of the test process in a Network.
@@ -34,6 +36,7 @@ type Network struct {
 	wg     sync.WaitGroup // routers, and delayed packets
 
 	mu         sync.Mutex
+	random     *rand.Rand
 	links      map[linkDirection]LinkConditions
 	linkCounts map[linkDirection]*LinkCounts
 }
@@ -71,6 +74,7 @@ var networkCount atomic.Int64 // makes the names of namespaces and devices uniqu
 func NewNetwork(t T, nodes int) *Network {
 	t.Helper()
 	n := &Network{t: t, hosts: map[string]*networkHost{}, links: map[linkDirection]LinkConditions{}, linkCounts: map[linkDirection]*LinkCounts{}}
+	n.random = rand.New(rand.NewPCG(soak.Seed(1), 0))
 	removeStale(t)
 	number := networkCount.Add(1)
 	n.subnet = freeSubnet(t, number)
@@ -222,11 +226,11 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	n.linkCounts[way] = counts
 	copies := 1
 	switch {
-	case rand.Float64() < link.DropRate:
+	case n.random.Float64() < link.DropRate:
 		counts.Dropped++
 		n.mu.Unlock()
 		return
-	case rand.Float64() < link.DuplicateRate:
+	case n.random.Float64() < link.DuplicateRate:
 		counts.Duplicated++
 		copies = 2
 	}
@@ -234,9 +238,12 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	if link.Delay+link.Jitter > 0 {
 		counts.Delayed++
 	}
+	delays := make([]time.Duration, copies)
+	for i := range delays {
+		delays[i] = link.Delay + time.Duration(n.random.Int64N(int64(link.Jitter)+1))
+	}
 	n.mu.Unlock()
-	for range copies {
-		delay := link.Delay + rand.N(link.Jitter+1)
+	for _, delay := range delays {
 		if delay == 0 {
 			_, _ = to.tunDevice.Write(packet)
 			continue

@@ -3,6 +3,7 @@
 package proc
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -38,11 +39,11 @@ func TestChaosNetworkLinks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// connect tries a TCP connection from n1, and returns how long that took.
-	connect := func() (time.Duration, error) {
+	// connect tries a TCP connection from n1 until ctx ends, and returns how long that took.
+	connect := func(ctx context.Context) (time.Duration, error) {
 		began := time.Now()
-		err := exec.Command("ip", "netns", "exec", n.hosts["n1"].networkNamespace,
-			"timeout", "0.7", "bash", "-c", fmt.Sprintf("exec 3<>/dev/tcp/%s/%s", host, port)).Run()
+		err := exec.CommandContext(ctx, "ip", "netns", "exec", n.hosts["n1"].networkNamespace,
+			"bash", "-c", fmt.Sprintf("exec 3<>/dev/tcp/%s/%s", host, port)).Run()
 		return time.Since(began), err
 	}
 	for _, c := range []struct {
@@ -63,15 +64,28 @@ func TestChaosNetworkLinks(t *testing.T) {
 		n.SetLink("n1", TesterHost, c.out)
 		n.SetLink(TesterHost, "n1", c.in)
 		n.TakeCounts() // clears the counts
-		took, err := connect()
-		if (err == nil) != c.connects || took < c.least {
-			t.Errorf("%s: connected after %s: %v", c.name, took, err)
+		ctx, giveUp := context.WithTimeout(t.Context(), Patience)
+		var connecting sync.WaitGroup
+		connecting.Go(func() {
+			if took, err := connect(ctx); (err == nil) != c.connects || took < c.least {
+				t.Errorf("%s: connected after %s: %v", c.name, took, err)
+			}
+		})
+		isExercised := func() bool { return c.exercised(n.count("n1", TesterHost), n.count(TesterHost, "n1")) }
+		for !isExercised() && ctx.Err() == nil {
+			time.Sleep(5 * time.Millisecond) // polling interval
 		}
-		if out, in := n.count("n1", TesterHost), n.count(TesterHost, "n1"); !c.exercised(out, in) {
-			t.Errorf("%s: out %+v, in %+v", c.name, out, in)
+		if !c.connects {
+			time.Sleep(500 * time.Millisecond) // a link that is not cut would connect meanwhile
+			giveUp()
+		}
+		connecting.Wait()
+		giveUp()
+		if !isExercised() {
+			t.Errorf("%s: out %+v, in %+v", c.name, n.count("n1", TesterHost), n.count(TesterHost, "n1"))
 		}
 		n.HealLinks()
-		if _, err := connect(); err != nil {
+		if _, err := connect(t.Context()); err != nil {
 			t.Errorf("%s, healed: %v", c.name, err)
 		}
 	}

@@ -37,6 +37,9 @@ type T interface {
 	Fatalf(format string, args ...any)
 }
 
+// Patience is the limit of a wait that only guards against hanging. It is long enough for a busy machine.
+const Patience = time.Minute
+
 // buildDir has the binary of this process, from the first call of BuildBinary on.
 var buildDir = filepath.Join(os.TempDir(), fmt.Sprint("lockd-test", rand.Uint64()))
 
@@ -126,7 +129,7 @@ func StartCluster(t T, o Options) *Cluster {
 		n.Start()
 	}
 	for _, n := range c.Nodes {
-		n.AwaitReady(20 * time.Second)
+		n.AwaitReady(Patience)
 	}
 	return c
 }
@@ -224,7 +227,7 @@ func (c *Cluster) joinAndAwaitReady(n *Node) {
 	}
 	n.Args = append(n.Args, "--join", strings.Join(members, ","))
 	n.Start()
-	n.AwaitReady(20 * time.Second)
+	n.AwaitReady(Patience)
 }
 
 // FreeAddress gives out ports from firstPort on, so that test processes that run at once seldom
@@ -234,16 +237,26 @@ var (
 	portsUsed atomic.Uint32
 )
 
-// FreeAddress returns a loopback address with an unused port, a different one each time.
+// FreeAddress returns a loopback address with an unused port, a different one each time. Until the end of the test,
+// no other test process gets it either, although the port is unused before a node starts and while it restarts.
 func FreeAddress(t T) string {
 	t.Helper()
 	var err error
 	for range 100 {
-		var l net.Listener
-		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+(firstPort+portsUsed.Add(1))%20000)); err == nil {
-			l.Close()
-			return l.Addr().String()
+		address := fmt.Sprint("127.0.0.1:", 10000+(firstPort+portsUsed.Add(1))%20000)
+		// The UDP port with the same number serves as a lock between processes.
+		var reservation net.PacketConn
+		if reservation, err = net.ListenPacket("udp", address); err != nil {
+			continue
 		}
+		var l net.Listener
+		if l, err = net.Listen("tcp", address); err != nil {
+			reservation.Close()
+			continue
+		}
+		l.Close()
+		t.Cleanup(func() { reservation.Close() })
+		return address
 	}
 	t.Fatal(err)
 	return ""
@@ -273,7 +286,7 @@ func (c *Cluster) Node(name string) *Node {
 // knows it. For a moment there is none, for instance after the links between nodes have closed.
 func (c *Cluster) AwaitLeader(url, namespace string) *Node {
 	var name string
-	Eventually(c.t, 10*time.Second, "a leader of "+namespace, func() bool {
+	Eventually(c.t, Patience, "a leader of "+namespace, func() bool {
 		name = LeaderOfNamespace(url, namespace)
 		return name != ""
 	})
@@ -344,7 +357,7 @@ func (n *Node) Kill() {
 func (n *Node) Pause() {
 	n.t.Helper()
 	n.Signal(syscall.SIGSTOP)
-	Eventually(n.t, 5*time.Second, n.Name+" is stopped", func() bool {
+	Eventually(n.t, Patience, n.Name+" is stopped", func() bool {
 		threads, err := procfs.AllThreads(n.ProcessID())
 		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
 			stat, err := thread.Stat()
