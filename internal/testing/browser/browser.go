@@ -42,6 +42,15 @@ type Attack struct {
 // it asked the node; "" stands for nothing.
 func (a Attack) Run(t testing.TB) (read map[string]string) {
 	t.Helper()
+	tab := OpenTab(t)
+	defer tab.close()
+	return a.RunIn(tab)
+}
+
+// RunIn is like Run, but saves the start of a browser. Each page has its own port, and so its own origin.
+func (a Attack) RunIn(tab *Tab) (read map[string]string) {
+	t := tab.t
+	t.Helper()
 	node, err := url.Parse(a.NodeURL)
 	if err != nil {
 		t.Fatal(err)
@@ -70,9 +79,8 @@ func (a Attack) Run(t testing.TB) (read map[string]string) {
 	if !a.Rebinds {
 		page += "?node=" + url.QueryEscape(a.NodeURL)
 	}
-	tab := OpenTab(t)
-	defer tab.close()
 	tab.Open(page)
+	defer tab.Open("about:blank") // the page must not reconnect to its event stream
 	return do(tab, chromedp.Evaluate[map[string]string]("attack()", chromedp.EvalAwaitPromise))
 }
 
@@ -81,14 +89,24 @@ const hostRefusal = "is no name of this node"
 
 // RunForeignPages lets pages of other sites attack a node, and fails the test if they read more
 // than refusals. The caller checks that they have changed nothing.
-func RunForeignPages(t testing.TB, nodeURL string) {
+func RunForeignPages(t testing.TB, nodeURLs ...string) {
+	t.Helper()
+	tab := OpenTab(t)
+	defer tab.close()
+	for _, nodeURL := range nodeURLs {
+		runForeignPagesIn(tab, nodeURL)
+	}
+}
+
+func runForeignPagesIn(tab *Tab, nodeURL string) {
+	t := tab.t
 	t.Helper()
 	for _, a := range []Attack{
 		{PageHost: "evil.example"}, {PageHost: "evil.example", Rebinds: true}, {PageHost: "127.0.0.1"}, {PageHost: "localhost"},
 		{PageHost: "evil.example", Rebinds: true, UserAgent: "node"},
 	} {
 		a.NodeURL = nodeURL
-		for way, text := range a.Run(t) {
+		for way, text := range a.RunIn(tab) {
 			if text != "" && !strings.Contains(text, hostRefusal) {
 				t.Errorf("%+v: the page has read by %s: %s", a, way, text)
 			}
@@ -104,12 +122,13 @@ type Tab struct {
 }
 
 // tabTimeout ends the browser of a Tab.
-const tabTimeout = 2 * time.Minute
+const tabTimeout = 5 * time.Minute
 
 // OpenTab starts a browser with an empty page. It ends with the test.
 func OpenTab(t testing.TB) *Tab {
 	t.Helper()
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.Flag("host-resolver-rules", "MAP *.example 127.0.0.1"))
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox, chromedp.WSURLReadTimeout(proc.Patience),
+		chromedp.Flag("host-resolver-rules", "MAP *.example 127.0.0.1"))
 	limited, stop := context.WithTimeout(context.Background(), tabTimeout)
 	t.Cleanup(stop)
 	ctx, closeTab := chromedp.NewContext(limited, chromedp.WithAllocatorOptions(options...))
@@ -156,7 +175,7 @@ func (tab *Tab) AwaitText(text string) {
 			tab.t.Logf("the page shows:\n%s", shown)
 		}
 	}()
-	proc.Eventually(tab.t, 20*time.Second, "the page shows "+text, func() bool {
+	proc.Eventually(tab.t, proc.Patience, "the page shows "+text, func() bool {
 		shown = tab.Eval("document.body ? document.body.innerText : ''")
 		return strings.Contains(strings.Join(strings.Fields(shown), " "), text)
 	})
