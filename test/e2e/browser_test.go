@@ -28,6 +28,7 @@ func heldTokens(t *testing.T, url, namespace string) map[string]int64 {
 // Pages of other sites read nothing from an open node on loopback, and change nothing. The same
 // page can do everything under a host name that the node allows.
 func TestForeignPagesCannotUseANode(t *testing.T) {
+	t.Parallel()
 	consul := proc.FreeAddress(t)
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{"--consul-listen", consul, "--allowed-hosts", "friend.example"}}).Nodes[0]
 	checkForeignPages(t, n, consul)
@@ -35,6 +36,7 @@ func TestForeignPagesCannotUseANode(t *testing.T) {
 
 // A listener on all addresses accepts any Host from programs, so there the node must recognize the browser.
 func TestForeignPagesCannotUseANodeOnAllAddresses(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		n := proc.NewCluster(t, proc.Options{NodeCount: 1, NodeArgs: []string{
 			"--listen", "0.0.0.0:8080", "--consul-listen", "0.0.0.0:8500", "--allowed-hosts", "friend.example",
@@ -60,9 +62,7 @@ func TestForeignPagesCannotUseANodeOnAllAddresses(t *testing.T) {
 // checkForeignPages opens pages of other sites beside a node that allows the host friend.example.
 func checkForeignPages(t *testing.T, n *proc.Node, consul string) {
 	held := proc.PostJSON(n.URL, acquirePath("jobs", "held"), m{"ttl": "10m"}).RequireStatus(t, 200)
-	for _, url := range []string{n.URL, "http://" + consul} {
-		browser.RunForeignPages(t, url)
-	}
+	browser.RunForeignPages(t, n.URL, "http://"+consul)
 	if locks := heldTokens(t, n.URL, "jobs"); !maps.Equal(locks, map[string]int64{"held": held.NumberField("token")}) {
 		t.Errorf("the pages have changed the locks: %v", locks)
 	}
@@ -71,7 +71,8 @@ func checkForeignPages(t *testing.T, n *proc.Node, consul string) {
 	}
 
 	friend := browser.Attack{PageHost: "friend.example", NodeURL: n.URL, Rebinds: true}
-	read := friend.Run(t)
+	tab := browser.OpenTab(t)
+	read := friend.RunIn(tab)
 	for _, way := range []string{"fetch", "fetch no-cors", "iframe", "EventSource", "post", "post json", "post no-cors", "form", "force",
 		"fetch disguised (*)", "fetch disguised ()", "backup"} {
 		if read[way] == "" {
@@ -82,7 +83,7 @@ func checkForeignPages(t *testing.T, n *proc.Node, consul string) {
 		t.Errorf("a page of an allowed host has left the locks %v", locks)
 	}
 	friend.NodeURL = "http://" + consul
-	if read := friend.Run(t); read["consul"] != "true" || len(heldTokens(t, n.URL, "consul")) != 1 {
+	if read := friend.RunIn(tab); read["consul"] != "true" || len(heldTokens(t, n.URL, "consul")) != 1 {
 		t.Errorf("a page of an allowed host cannot use Consul's API: %v", read)
 	}
 }

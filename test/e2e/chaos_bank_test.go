@@ -14,12 +14,12 @@ import (
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/history"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/internal/testing/users"
 )
 
 const (
 	bankGroups     = 4
-	bankAccounts   = 8
 	openingBalance = 1000
 	bankTellers    = 16
 	bankAuditors   = 2
@@ -27,8 +27,13 @@ const (
 	// auditWait is long, because an auditor needs all locks while the tellers use them in
 	// pairs.
 	auditWait = 10 * time.Second
+)
+
+var (
 	// freeLimit is the time within which a lock without a holder must be available.
-	freeLimit = 2 * time.Second
+	freeLimit = promised(2 * time.Second)
+	// One of this many transfers writes too late, and one does not release its locks.
+	mishapOdds = soak.Size(50, 200)
 )
 
 // TestChaosBank moves money between accounts while faults happen, and checks that no
@@ -39,13 +44,14 @@ const (
 //
 //	go test -tags chaos ./test/e2e -run ChaosBank -timeout 0 -v -chaos.duration 8h
 func TestChaosBank(t *testing.T) {
+	parallelUnlessTimed(t)
 	seed, n := newSeed(t), newNemesis(t, bankGroups)
 	b := newBank(t, n, seed)
 	stop := b.open()
 	b.awaitTransfers(b.now())
-	for round := 0; !n.over(round); round++ {
-		for _, f := range b.deal(t) {
-			if n.over(round) {
+	for round := 0; !n.over(round, b.coverage()); round++ {
+		for _, f := range b.deal(t, soak.Size(leaderFaults, everyFault)) {
+			if n.over(round, b.coverage()) {
 				break
 			}
 			b.strike(f)
@@ -54,74 +60,6 @@ func TestChaosBank(t *testing.T) {
 	stop()
 	b.settle()
 	b.report()
-}
-
-// ledger stores the balances and checks fencing tokens: each account remembers its
-// highest token and refuses lower ones, as history.FencedStore does for a single value.
-// It is safe for concurrent use.
-type ledger struct {
-	mu       sync.Mutex
-	accounts [bankAccounts]account
-	counts   ledgerCounts
-}
-
-type account struct {
-	balance, version int
-	highest          int64
-	asked            int64 // time of the acquire for its latest transfer
-}
-
-type ledgerCounts struct {
-	Applied, Across int // all transfers; transfers between two groups
-	Stale           int // refused transfers, because the account had seen a newer token
-	Lost            int // transfers that overwrote a version that the teller had not read: a bug
-}
-
-// entry is an account as a teller or an auditor has read it under a token.
-type entry struct {
-	account          int
-	token            int64
-	balance, version int
-}
-
-// read fills in e, and reports whether its token is still valid. The account remembers
-// the token; otherwise the holder of an older one could write after this read.
-func (l *ledger) read(e *entry) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	a := &l.accounts[e.account]
-	if e.token < a.highest {
-		return false
-	}
-	a.highest = e.token
-	e.balance, e.version = a.balance, a.version
-	return true
-}
-
-// transfer changes both balances by amount. If one account has seen a newer token, it
-// changes neither.
-func (l *ledger) transfer(from, to entry, amount int, across bool, asked int64) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	from.balance -= amount
-	to.balance += amount
-	entries := []entry{from, to}
-	if slices.ContainsFunc(entries, func(e entry) bool { return e.token < l.accounts[e.account].highest }) {
-		l.counts.Stale++
-		return false
-	}
-	if slices.ContainsFunc(entries, func(e entry) bool { return e.version != l.accounts[e.account].version }) {
-		l.counts.Lost++
-	}
-	for _, e := range entries {
-		a := &l.accounts[e.account]
-		*a = account{e.balance, a.version + 1, e.token, max(a.asked, asked)}
-	}
-	l.counts.Applied++
-	if across {
-		l.counts.Across++
-	}
-	return true
 }
 
 func (l *ledger) total() (sum int) {
@@ -236,8 +174,8 @@ func (b *bank) open() (stop func()) {
 		go func() { clerks.Wait(); close(stopped) }()
 		select {
 		case <-stopped:
-		case <-time.After(2 * auditWait):
-			b.Fatalf("a clerk is still waiting for an answer %s after the last fault", 2*auditWait)
+		case <-time.After(promised(2 * auditWait)):
+			b.Fatalf("a clerk is still waiting for an answer %s after the last fault", promised(2*auditWait))
 		}
 	}
 }
@@ -294,7 +232,7 @@ func (c *clerk) release(g grant) {
 // transfer moves money between two accounts. Sometimes it writes too late, or does not
 // release the locks.
 func (c *clerk) transfer(ctx context.Context) {
-	linger(ctx, time.Duration(c.IntN(20))*time.Millisecond)
+	linger(ctx, time.Duration(c.IntN(soak.Size(800, 20)))*time.Millisecond)
 	from := c.IntN(bankAccounts)
 	to := (from + 1 + c.IntN(bankAccounts-1)) % bankAccounts
 	wait := time.Duration(c.IntN(4)) * 500 * time.Millisecond
@@ -305,16 +243,16 @@ func (c *clerk) transfer(ctx context.Context) {
 	a, b := &g.entries[0], &g.entries[1]
 	if c.read(a, g) && c.read(b, g) {
 		pause := time.Duration(c.IntN(20)) * time.Millisecond
-		if c.IntN(200) == 0 {
+		if c.IntN(mishapOdds) == 0 {
 			pause = bankTTL + time.Second // the teller is paused until its lease has expired
 		}
 		linger(ctx, pause)
 		across := c.bank.groups[c.Namespaces[from]] != c.bank.groups[c.Namespaces[to]]
-		if at := c.Now(); !c.bank.ledger.transfer(*a, *b, 1+c.IntN(100), across, g.asked) {
-			c.refused("write", g, at)
+		if !c.bank.ledger.transfer(*a, *b, 1+c.IntN(100), across, g.asked) {
+			c.refused("write", g)
 		}
 	}
-	if c.IntN(200) > 0 {
+	if c.IntN(mishapOdds) > 0 {
 		c.release(g)
 	}
 }
@@ -322,8 +260,8 @@ func (c *clerk) transfer(ctx context.Context) {
 // read reads an account under a grant, and reports whether the account accepted the
 // token.
 func (c *clerk) read(e *entry, g grant) bool {
-	if at := c.Now(); !c.bank.ledger.read(e) {
-		c.refused("read", g, at)
+	if !c.bank.ledger.read(e) {
+		c.refused("read", g)
 		return false
 	}
 	linger(context.Background(), time.Duration(c.IntN(3))*time.Millisecond)
@@ -332,8 +270,8 @@ func (c *clerk) read(e *entry, g grant) bool {
 
 // refused is called when an account has seen a newer token. If the clerk's lease could
 // not have expired yet, the lock had two holders at once.
-func (c *clerk) refused(name string, g grant, at time.Duration) {
-	if at < g.until {
+func (c *clerk) refused(name string, g grant) {
+	if at := c.Now(); at < g.until {
 		c.bank.complain("a %s with %v was refused %s before its lease could have ended", name, g.entries, g.until-at)
 	}
 }
@@ -392,13 +330,17 @@ func (b *bank) failOnComplaints() {
 func (b *bank) strike(f fault) {
 	b.Helper()
 	b.namespace = b.Namespaces[b.IntN(bankAccounts)]
-	before := b.terms()
+	before := b.terms("")
+	b.hasEffect = nil
+	if f.effect == faults.Deposes {
+		b.hasEffect = func() bool { return b.electedSince(before, b.pausedURL) > 0 }
+	}
 	if err := f.strike(&b.nemesis); err != nil {
 		b.Fatalf("%s: %v", f.name, err)
 	}
 	b.network.HealLinks()
 	took := b.awaitTransfers(b.now())
-	elected := b.electedSince(before)
+	elected := b.electedSince(before, "")
 	if f.effect == faults.Deposes && elected <= 0 {
 		b.Fatalf("%s: no leader was elected", f.name)
 	}
@@ -471,7 +413,14 @@ func (b *bank) report() {
 	if total := b.ledger.total(); total != bankAccounts*openingBalance || counts.Lost > 0 {
 		b.Errorf("%d in all accounts, not %d; %d updates were lost", total, bankAccounts*openingBalance, counts.Lost)
 	}
-	for name, ok := range map[string]bool{
+	b.coverage().require(b.T)
+}
+
+func (b *bank) coverage() coverage {
+	counts := b.ledger.countsNow()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return coverage{
 		"money was moved":               counts.Applied > 100,
 		"money was moved across groups": counts.Across > 0,
 		"audits were completed":         b.audits > 0,
@@ -480,9 +429,5 @@ func (b *bank) report() {
 		"leaders were elected":          b.elected > 0,
 		"answers were lost":             b.outcomes[history.OutcomeUnknown] > 0,
 		"requests were refused":         b.outcomes[history.OutcomeRefused]+b.outcomes[history.OutcomeBlocked] > 0,
-	} {
-		if !ok {
-			b.Errorf("the test exercised too little: expected that %s", name)
-		}
 	}
 }

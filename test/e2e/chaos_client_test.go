@@ -12,6 +12,7 @@ import (
 	lockclient "lockd/client"
 	"lockd/internal/testing/history"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/internal/testing/users"
 )
 
@@ -35,7 +36,7 @@ func newService(c *proc.Cluster, namespaces []string) *service {
 	sender.HTTPClient = &http.Client{Transport: users.SingleAttempt{Transport: &http.Transport{MaxIdleConnsPerHost: 256}}}
 	return &service{
 		RESTCluster: &users.RESTCluster{Client: sender, NodeURLs: c.NodeURLs(), BeganAt: time.Now(), Patience: userPatience, Closing: closing},
-		World:       &users.World{Namespaces: namespaces, Pause: 30 * time.Millisecond},
+		World:       &users.World{Namespaces: namespaces, Pause: soak.Size(300*time.Millisecond, 30*time.Millisecond)},
 		close:       sync.OnceFunc(func() { close(closing) }),
 		latest:      map[string]int64{},
 	}

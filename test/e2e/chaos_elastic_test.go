@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build soak
 
 package e2e
 
@@ -22,7 +22,7 @@ const far = 8
 // TestChaosFiguresOfChanges measures the effect of each kind of change on 64 clients with
 // 128 namespaces. The step "nothing" is the reference: the same load without a change.
 //
-//	go test -tags chaos ./test/e2e -run ChaosFiguresOfChanges -v
+//	SOAK_SEED=1 go test -tags soak ./test/e2e -run ChaosFiguresOfChanges -v
 func TestChaosFiguresOfChanges(t *testing.T) {
 	const longest, p99 = time.Second, 300 * time.Millisecond // goals for the longest gap in each namespace
 	c := proc.StartCluster(t, proc.Options{})
@@ -31,12 +31,12 @@ func TestChaosFiguresOfChanges(t *testing.T) {
 	stop := e.start(64)
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	var n4, n5 *proc.Node
-	e.measure(func() { last(time.Second) }) // create all namespaces first
+	e.measure(func() { time.Sleep(time.Second) }) // create all namespaces first
 	for _, change := range []struct {
 		name string
 		do   func()
 	}{
-		{"nothing", func() { last(3 * time.Second) }},
+		{"nothing", func() { time.Sleep(3 * time.Second) }},
 		{"add a node", func() { n4 = c.JoinNewNode(); e.awaitJoined("n4") }},
 		{"4 to 8 groups", func() { e.change("POST", "/v1/cluster/groups", m{"add": 4}) }},
 		{"8 to 4 groups", func() {
@@ -49,7 +49,7 @@ func TestChaosFiguresOfChanges(t *testing.T) {
 			e.change("DELETE", "/v1/cluster/nodes/n1", nil)
 			n1.AwaitExit(15 * time.Second)
 		}},
-		{"a node is killed", func() { e.serve(n3, n4); n2.Kill(); last(2 * time.Second) }},
+		{"a node is killed", func() { e.serve(n3, n4); n2.Kill(); time.Sleep(2 * time.Second) }},
 		{"replace it", func() {
 			n5 = c.JoinNewNode()
 			e.awaitJoined("n5")
@@ -75,7 +75,7 @@ func TestChaosFiguresOfChanges(t *testing.T) {
 // TestChaosFiguresOfManyLocks moves many locks under a light load. First a new node
 // receives all of them from the leader, then a new group receives half of them.
 //
-//	go test -tags chaos ./test/e2e -run ChaosFiguresOfManyLocks -v -chaos.locks 1000000
+//	SOAK_SEED=1 go test -tags soak ./test/e2e -run ChaosFiguresOfManyLocks -v -chaos.locks 1000000
 func TestChaosFiguresOfManyLocks(t *testing.T) {
 	const namespaces = 1000
 	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})
@@ -93,7 +93,7 @@ func TestChaosFiguresOfManyLocks(t *testing.T) {
 	for i := range 64 {
 		p.namespaces = append(p.namespaces, fmt.Sprint("probe-", i))
 	}
-	quiet := p.watch(func() { last(3 * time.Second) })
+	quiet := p.watch(func() { time.Sleep(3 * time.Second) })
 	joins := p.watch(func() { e.change("DELETE", "/v1/cluster/nodes/"+leaves.Name, nil) })
 	p.compare("a node is added", quiet, joins, p.namespaces)
 

@@ -5,7 +5,9 @@ package e2e
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -17,8 +19,11 @@ import (
 
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/internal/testing/users"
 )
+
+var chaosFaults = flag.String("chaos.faults", "", "inject only faults whose names match this `pattern` of path.Match")
 
 // nemesis causes faults in a cluster, one at a time.
 type nemesis struct {
@@ -31,6 +36,9 @@ type nemesis struct {
 	// namespace selects the group: faults of "the leader" concern the leader of its
 	// group.
 	namespace string
+	// hasEffect, if set, reports whether the current fault has had the effect that the test expects of it.
+	hasEffect func() bool
+	pausedURL string // of the leader, while it is paused
 }
 
 // fault is one kind of fault. strike causes it, waits for its duration and leaves all
@@ -95,22 +103,54 @@ func newNemesis(t *testing.T, groups int) nemesis {
 	return n
 }
 
-// over reports whether the test has run for -chaos.duration. It always runs one full
-// round, with each fault once.
-func (n *nemesis) over(round int) bool {
-	return round > 0 && time.Since(n.began) >= *chaosDuration
+// coverage tells for each situation whether a test has exercised it.
+type coverage map[string]bool
+
+func (c coverage) missing() (names []string) {
+	for _, name := range slices.Sorted(maps.Keys(c)) {
+		if !c[name] {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
-// deal returns the faults that match -chaos.faults, in random order.
-func (n *nemesis) deal(t *testing.T) (dealt []fault) {
+func (c coverage) require(t *testing.T) {
 	t.Helper()
+	for _, name := range c.missing() {
+		t.Errorf("the test exercised too little: expected that %s", name)
+	}
+}
+
+// over reports whether the test has run one full round, with each fault once, and for -chaos.duration. Clients on a
+// busy machine do less in that time, so they get further rounds to exercise what is still missing.
+func (n *nemesis) over(round int, exercised coverage) bool {
+	const mostRounds = 3
+	if round == 0 || time.Since(n.began) < *chaosDuration {
+		return false
+	}
+	return len(exercised.missing()) == 0 || round >= mostRounds
+}
+
+// Patterns of faults. Outside the soak, only TestChaosHistory has them all.
+const (
+	everyFault   = "*"
+	leaderFaults = "[kl]*" // kills, and faults of leaders and their links
+)
+
+// deal returns the faults that match -chaos.faults, or else the pattern, in random order.
+func (n *nemesis) deal(t *testing.T, pattern string) (dealt []fault) {
+	t.Helper()
+	if *chaosFaults != "" {
+		pattern = *chaosFaults
+	}
 	for _, f := range allFaults {
-		if match, err := filepath.Match(*chaosFaults, f.name); *chaosFaults == "" || (err == nil && match) {
+		if match, err := filepath.Match(pattern, f.name); err == nil && match {
 			dealt = append(dealt, f)
 		}
 	}
 	if len(dealt) == 0 {
-		t.Fatalf("no fault matches -chaos.faults=%q", *chaosFaults)
+		t.Fatalf("no fault matches %q", pattern)
 	}
 	n.Shuffle(len(dealt), func(i, j int) { dealt[i], dealt[j] = dealt[j], dealt[i] })
 	return dealt
@@ -120,13 +160,17 @@ func (n *nemesis) deal(t *testing.T) (dealt []fault) {
 // elections.
 const networkFault = 2500 * time.Millisecond
 
-func (n *nemesis) leader() (*proc.Node, error) {
-	for _, node := range n.cluster.Nodes {
-		if name := proc.LeaderOfNamespace(node.URL, n.namespace); name != "" {
-			return n.cluster.Node(name), nil
+func (n *nemesis) leader() (leader *proc.Node, err error) {
+	err = n.until("a node knows the leader of "+n.namespace, func() bool {
+		for _, node := range n.cluster.Nodes {
+			if name := proc.LeaderOfNamespace(node.URL, n.namespace); name != "" {
+				leader = n.cluster.Node(name)
+				return true
+			}
 		}
-	}
-	return nil, fmt.Errorf("no node knows the leader of %s", n.namespace)
+		return false
+	})
+	return leader, err
 }
 
 func (n *nemesis) follower() (*proc.Node, error) {
@@ -141,21 +185,34 @@ func (n *nemesis) follower() (*proc.Node, error) {
 // last waits for the duration of a fault.
 func last(d time.Duration) { <-time.After(d) }
 
-func kill(nodes ...*proc.Node) error {
+// sustain lets a fault last for d, and on a busy machine until it has had its effect.
+func (n *nemesis) sustain(d time.Duration) error {
+	last(d)
+	if n.hasEffect == nil || soak.Enabled() {
+		return nil
+	}
+	return n.until("the fault has its effect", n.hasEffect)
+}
+
+func (n *nemesis) kill(nodes ...*proc.Node) error {
 	for _, node := range nodes {
 		node.Signal(syscall.SIGKILL)
 	}
 	for _, node := range nodes {
-		if code := node.AwaitExit(5 * time.Second); code != -1 {
+		if code := node.AwaitExit(proc.Patience); code != -1 {
 			return fmt.Errorf("%s had exited with %d before it was killed", node.Name, code)
 		}
 	}
-	last(time.Second)
+	if len(nodes) == len(n.cluster.Nodes) {
+		last(time.Second) // no node is left to show an effect
+	} else if err := n.sustain(time.Second); err != nil {
+		return err
+	}
 	for _, node := range nodes {
 		node.Start()
 	}
 	for _, node := range nodes {
-		node.AwaitReady(20 * time.Second)
+		node.AwaitReady(proc.Patience)
 	}
 	return nil
 }
@@ -172,7 +229,7 @@ func commonFaults() (common []fault) {
 func inject(f faults.Fault) func(*nemesis) error {
 	return func(n *nemesis) error {
 		leader, err := n.leader()
-		if err != nil && f != faults.AllKilled {
+		if err != nil {
 			return err
 		}
 		others, c := n.cluster.OtherNodes(leader), faultyCluster{nemesis: n}
@@ -188,7 +245,7 @@ type faultyCluster struct {
 }
 
 func (c *faultyCluster) CrashNodes(isChosen func(*proc.Node) bool) {
-	c.err = kill(slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *proc.Node) bool { return !isChosen(n) })...)
+	c.err = c.kill(slices.DeleteFunc(slices.Clone(c.cluster.Nodes), func(n *proc.Node) bool { return !isChosen(n) })...)
 }
 
 func (c *faultyCluster) CutLinks(isChosen func(from, to *proc.Node) bool) {
@@ -209,9 +266,12 @@ func pauseLeader(d time.Duration) func(*nemesis) error {
 			return err
 		}
 		leader.Pause()
-		last(d)
-		leader.Resume()
-		return nil
+		n.pausedURL = leader.URL
+		defer func() {
+			leader.Resume()
+			n.pausedURL = ""
+		}()
+		return n.sustain(d)
 	}
 }
 
@@ -221,16 +281,17 @@ func pauseFollower(n *nemesis) error {
 		return err
 	}
 	follower.Pause()
-	last(pastTTL)
-	follower.Resume()
-	return nil
+	defer follower.Resume()
+	return n.sustain(pastTTL)
 }
 
 // counted waits for the duration of a network fault. It returns an error if no packet was
 // affected.
 func (n *nemesis) counted(met func(proc.LinkCounts) int) error {
 	n.network.TakeCounts()
-	last(networkFault)
+	if err := n.sustain(networkFault); err != nil {
+		return err
+	}
 	if counts := n.network.TakeCounts(); met(counts) == 0 {
 		return fmt.Errorf("no packet was affected by the fault: %+v", counts)
 	}
@@ -287,12 +348,8 @@ func fillDisk(n *nemesis) error {
 		return err
 	}
 	node := n.cluster.Nodes[len(n.cluster.Nodes)-1]
-	// The node has space in files that it uses again. Large entries fill them.
-	large := m{"ttl": "1s", "namespace": "large", "metadata": m{"filler": strings.Repeat("x", 3000)}}
-	for end := time.Now().Add(30 * time.Second); !node.HasExited() && time.Now().Before(end); {
-		proc.PostJSON(n.cluster.OtherNodes(node)[0].URL, "/v1/leases", large)
-	}
-	if code := node.AwaitExit(30 * time.Second); code <= 0 {
+	writeUntilExit(node, n.cluster.OtherNodes(node)[0].URL)
+	if code := node.AwaitExit(proc.Patience); code <= 0 {
 		return fmt.Errorf("%s exited with %d", node.Name, code)
 	}
 	if len(node.OutputLines("no space left")) == 0 {
@@ -302,19 +359,27 @@ func fillDisk(n *nemesis) error {
 		return err
 	}
 	node.Start()
-	node.AwaitReady(20 * time.Second)
+	node.AwaitReady(proc.Patience)
 	return nil
+}
+
+// writeUntilExit sends large entries through url. A node with a full disk still has space in files that it reuses.
+func writeUntilExit(node *proc.Node, url string) {
+	large := m{"ttl": "1s", "namespace": "large", "metadata": m{"filler": strings.Repeat("x", 3000)}}
+	for end := time.Now().Add(proc.Patience); !node.HasExited() && time.Now().Before(end); {
+		proc.PostJSON(url, "/v1/leases", large)
+	}
 }
 
 func rollingRestart(n *nemesis) error {
 	var complaints []string
 	for _, node := range n.cluster.Nodes {
 		node.Signal(syscall.SIGTERM)
-		if code := node.AwaitExit(10 * time.Second); code != 0 {
+		if code := node.AwaitExit(proc.Patience); code != 0 {
 			complaints = append(complaints, fmt.Sprintf("%s exited with %d on SIGTERM", node.Name, code))
 		}
 		node.Start()
-		node.AwaitReady(20 * time.Second)
+		node.AwaitReady(proc.Patience)
 	}
 	if complaints != nil {
 		return fmt.Errorf("%s", strings.Join(complaints, "; "))
@@ -382,7 +447,7 @@ func leaveWhileLinksFail(n *nemesis) error { return n.renew(n.anyNode(), linksFa
 func leaveWhileAnotherIsKilled(n *nemesis) error {
 	leaves := n.anyNode()
 	others := n.cluster.OtherNodes(leaves)
-	return n.renew(leaves, func(*nemesis) error { return kill(others[n.IntN(len(others))]) })
+	return n.renew(leaves, func(*nemesis) error { return n.kill(others[n.IntN(len(others))]) })
 }
 
 func killForGood(n *nemesis) error {
@@ -397,7 +462,7 @@ func (n *nemesis) renew(node *proc.Node, meanwhile func(*nemesis) error) error {
 	if err := n.change("DELETE", "/v1/cluster/nodes/"+node.Name+"?force=true", nil, meanwhile); err != nil {
 		return err
 	}
-	if code := node.AwaitExit(10 * time.Second); code >= 0 && len(node.OutputLines("was removed from the cluster")) == 0 {
+	if code := node.AwaitExit(proc.Patience); code >= 0 && len(node.OutputLines("was removed from the cluster")) == 0 {
 		return fmt.Errorf("%s exited with %d and did not say that it was removed", node.Name, code)
 	}
 	n.cluster.ReplaceRemovedNode(node)
@@ -412,7 +477,7 @@ func (n *nemesis) renew(node *proc.Node, meanwhile func(*nemesis) error) error {
 }
 
 // changeLimit is the time limit of a change during faults.
-const changeLimit = 40 * time.Second
+var changeLimit = promised(40 * time.Second)
 
 // change requests a change of the cluster and waits for its end.
 func (n *nemesis) change(method, path string, body any, meanwhile func(*nemesis) error) error {
@@ -443,7 +508,7 @@ func (n *nemesis) anyURL() string {
 }
 
 func (n *nemesis) until(description string, done func() bool) error {
-	for began := time.Now(); !done(); last(20 * time.Millisecond) {
+	for began := time.Now(); !done(); last(50 * time.Millisecond) {
 		if time.Since(began) > changeLimit {
 			return fmt.Errorf("not within %s: %s", changeLimit, description)
 		}

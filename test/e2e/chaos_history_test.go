@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,22 +17,17 @@ import (
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/history"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/internal/testing/users"
 )
 
 var (
-	chaosDuration = flag.Duration("chaos.duration", 0, "`duration` of the faults in ChaosHistory and ChaosBank; each fault happens at least once")
-	chaosSeed     = flag.Uint64("chaos.seed", 0, "`seed` of these faults; 0: a new one")
-	chaosFaults   = flag.String("chaos.faults", "", "inject only faults whose names match this `pattern` of path.Match")
-)
-
-const (
-	chaosClients = 48
+	chaosClients = soak.Size(24, 48)
 	// progressLimit is the time after a fault within which every group must grant locks
 	// again. It includes an election and the reconnection of the clients.
-	progressLimit = 10 * time.Second
+	progressLimit = promised(10 * time.Second)
 	// checkLimit is the time limit for checking the history of one round.
-	checkLimit = 30 * time.Second
+	checkLimit = promised(30 * time.Second)
 )
 
 // TestChaosHistory records every response to the clients of three real processes while
@@ -48,9 +42,10 @@ const (
 // -chaos.seed determines the faults and the operations of the clients, but not the timing
 // of the processes. The same seed may therefore give another history.
 func TestChaosHistory(t *testing.T) {
+	parallelUnlessTimed(t)
 	seed, n := newSeed(t), newNemesis(t, 2)
 	var total totals
-	for round := 0; !n.over(round); round++ {
+	for round := 0; !n.over(round, total.coverage()); round++ {
 		r := newRound(t, n, seed, round)
 		r.run(&total)
 		if t.Failed() {
@@ -58,17 +53,6 @@ func TestChaosHistory(t *testing.T) {
 		}
 	}
 	total.report(t)
-}
-
-// newSeed returns -chaos.seed, or a random seed. It logs the seed.
-func newSeed(t *testing.T) uint64 {
-	t.Helper()
-	seed := *chaosSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("-chaos.seed=%d", seed)
-	return seed
 }
 
 // totals has the sums over all rounds.
@@ -101,7 +85,7 @@ func newRound(t *testing.T, n nemesis, seed uint64, number int) *round {
 	}
 	r := &round{T: t, service: newService(n.cluster, namespaces), nemesis: n, seed: seed, number: number}
 	r.History = &history.OperationLog{}
-	r.faulty = n.deal(t)
+	r.faulty = n.deal(t, everyFault)
 	for _, namespace := range r.Namespaces {
 		r.watchers = append(r.watchers, users.NewEventWatcher(r.RESTCluster, r.History, namespace))
 	}
@@ -147,7 +131,7 @@ func (r *round) run(total *totals) {
 	}
 	r.awaitGrants(r.now())
 	for _, f := range r.faulty {
-		if r.over(r.number) {
+		if r.over(r.number, total.coverage()) {
 			break
 		}
 		r.strike(f, total)
@@ -157,8 +141,8 @@ func (r *round) run(total *totals) {
 	go func() { waitForClients(); close(stopped) }()
 	select {
 	case <-stopped:
-	case <-time.After(20 * time.Second):
-		r.fail("a client is still waiting for an answer 20 s after the last fault")
+	case <-time.After(proc.Patience):
+		r.fail("a client is still waiting for an answer long after the last fault")
 	}
 	r.drain()
 	stopWatching()
@@ -173,18 +157,26 @@ func takeUncontended(u *users.User, namespace string) {
 	if held := u.Acquire(&l, []history.Operation{users.ExclusiveLock(namespace, users.UnrecordedPrefix+owner)}, users.AcquireOptions{Owner: owner}); held != nil {
 		u.Release(l, held)
 	}
-	u.Sleep(20 * time.Millisecond)
+	u.Sleep(soak.Size(200*time.Millisecond, 20*time.Millisecond))
 }
 
 // strike causes one fault and waits until every namespace has had a grant again.
 func (r *round) strike(f fault, total *totals) {
 	r.Helper()
 	r.namespace = r.Namespaces[r.IntN(len(r.Namespaces))]
-	before, began := r.terms(), r.now()
+	before, began := r.terms(""), r.now()
 	if f.forgets() {
 		for _, w := range r.watchers {
 			w.MayMissEvents.Store(true)
 		}
+	}
+	switch f.effect {
+	case faults.Deposes:
+		r.hasEffect = func() bool { return r.electedSince(before, r.pausedURL) > 0 }
+	case faults.Spares:
+		r.hasEffect = func() bool { return r.latestGrant(r.namespace) > began }
+	default:
+		r.hasEffect = nil
 	}
 	if err := f.strike(&r.nemesis); err != nil {
 		r.fail("%s: %v", f.name, err)
@@ -193,7 +185,7 @@ func (r *round) strike(f fault, total *totals) {
 	r.network.HealLinks()
 	healed := r.now()
 	took := r.awaitGrants(healed)
-	elected := r.electedSince(before)
+	elected := r.electedSince(before, "")
 	switch {
 	case f.effect == faults.Deposes && elected <= 0:
 		r.fail("%s: no leader was elected", f.name)
@@ -227,10 +219,14 @@ func (r *round) awaitGrants(after int64) time.Duration {
 	return time.Since(began)
 }
 
-// terms returns the raft term of each group, as the most advanced node knows it.
-func (s *service) terms() map[float64]float64 {
+// terms returns the raft term of each group, as the most advanced node knows it. It skips the node with the URL
+// except, because a paused node does not respond.
+func (s *service) terms(except string) map[float64]float64 {
 	newest := map[float64]float64{}
 	for _, url := range s.NodeURLs {
+		if url == except {
+			continue
+		}
 		groups, _ := proc.GetJSON(url, "/v1/cluster").Body["groups"].([]any)
 		for _, one := range groups {
 			group := one.(m)
@@ -243,8 +239,8 @@ func (s *service) terms() map[float64]float64 {
 
 // electedSince returns the number of terms since before. It ignores groups that were
 // added or removed in between.
-func (s *service) electedSince(before map[float64]float64) (terms int64) {
-	for id, term := range s.terms() {
+func (s *service) electedSince(before map[float64]float64, except string) (terms int64) {
+	for id, term := range s.terms(except) {
 		if earlier, ok := before[id]; ok {
 			terms += int64(term - earlier)
 		}
@@ -257,7 +253,7 @@ func (s *service) electedSince(before map[float64]float64) (terms int64) {
 func (r *round) drain() {
 	r.Helper()
 	for _, w := range r.watchers {
-		r.await(2*users.MaxAbandonedTime, w.Namespace+" is empty", func() bool {
+		r.await(promised(2*users.MaxAbandonedTime), w.Namespace+" is empty", func() bool {
 			locks, listed := proc.GetJSON(r.NodeURLs[0], "/v1/namespaces/"+w.Namespace+"/locks").Body["locks"].([]any)
 			return listed && len(locks) == 0
 		})
@@ -301,7 +297,7 @@ func (r *round) await(limit time.Duration, description string, condition func() 
 		if time.Now().After(deadline) {
 			r.fail("not within %s: %s", limit, description)
 		}
-		last(20 * time.Millisecond) // between two checks
+		last(50 * time.Millisecond) // between two checks
 	}
 }
 
@@ -322,7 +318,7 @@ func (r *round) check(total *totals) {
 	total.guards = total.guards.Plus(counts)
 	ops := r.History.Operations()
 	began := time.Now()
-	coverage, err := history.CheckLocks(ops, checkLimit)
+	checked, err := history.CheckLocks(ops, checkLimit)
 	if err != nil {
 		var v *history.Violation
 		if errors.As(err, &v) && v.Lock != "" {
@@ -330,7 +326,7 @@ func (r *round) check(total *totals) {
 		}
 		r.fail("%v", err)
 	}
-	total.add(r, ops, coverage, time.Since(began))
+	total.add(r, ops, checked, time.Since(began))
 }
 
 // fail ends the test and saves the history.
@@ -370,7 +366,7 @@ func (r *round) visualize(ops []history.Operation, v *history.Violation) {
 	}
 }
 
-func (total *totals) add(r *round, ops []history.Operation, coverage history.Counts, took time.Duration) {
+func (total *totals) add(r *round, ops []history.Operation, checked history.Counts, took time.Duration) {
 	if total.counts == nil {
 		total.counts, total.events = map[string]int{}, map[history.EventType]int{}
 	}
@@ -383,11 +379,11 @@ func (total *totals) add(r *round, ops []history.Operation, coverage history.Cou
 		}
 	}
 	total.ops += len(ops)
-	for name, n := range coverage {
+	for name, n := range checked {
 		total.counts["checked "+name] += n
 	}
 	total.checked += took
-	r.Logf("round %d: %d operations checked in %s: %+v", r.number, len(ops), took.Round(time.Millisecond), coverage)
+	r.Logf("round %d: %d operations checked in %s: %+v", r.number, len(ops), took.Round(time.Millisecond), checked)
 }
 
 // report logs the results. The test fails if it exercised too little.
@@ -396,7 +392,11 @@ func (total *totals) report(t *testing.T) {
 	t.Logf("faults: %v", total.faults)
 	t.Logf("outcomes: %v", total.counts)
 	t.Logf("events: %v; guarded updates: %+v", total.events, total.guards)
-	for name, ok := range map[string]bool{
+	total.coverage().require(t)
+}
+
+func (total *totals) coverage() coverage {
+	return coverage{
 		"leaders were elected":                   total.elected > 0,
 		"answers were lost":                      total.counts["acquire unknown"] > 10 && total.counts["release unknown"] > 0,
 		"grants were made whose answer was lost": total.counts["checked lost grants"] > 0,
@@ -408,9 +408,5 @@ func (total *totals) report(t *testing.T) {
 		"late writers were refused":              total.guards.StaleReads+total.guards.StaleWrites > 0,
 		"refusals were checked":                  total.counts["checked refusals"] > 10,
 		"reads were checked":                     total.counts["checked reads"] > 100,
-	} {
-		if !ok {
-			t.Errorf("the test exercised too little: expected that %s", name)
-		}
 	}
 }

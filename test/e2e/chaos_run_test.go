@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	lockclient "lockd/client"
 	"lockd/internal/testing/faults"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // TestChaosHoldersNeverOverlap lets commands of "lockd run" and programs with package
@@ -31,9 +31,10 @@ import (
 //
 //	go test -tags chaos ./test/e2e -run ChaosHolders -timeout 0 -v -chaos.duration 1h
 func TestChaosHoldersNeverOverlap(t *testing.T) {
+	parallelUnlessTimed(t)
 	seed, n := newSeed(t), newNemesis(t, 2)
 	n.Rand = rand.New(rand.NewPCG(seed, 0))
-	dealt := append(n.deal(t), fault{"all nodes are paused for longer than every TTL", pauseAll, faults.Disturbs})
+	dealt := append(n.deal(t, soak.Size(leaderFaults, everyFault)), fault{"all nodes are paused for longer than every TTL", pauseAll, faults.Disturbs})
 	// The nodes write so little here that they do not notice a full disk.
 	dealt = slices.DeleteFunc(dealt, func(f fault) bool { return f.name == "full disk of one node" })
 	h := competition{binary: proc.BuildBinary(t), dir: t.TempDir()}
@@ -41,8 +42,9 @@ func TestChaosHoldersNeverOverlap(t *testing.T) {
 		h.urls = append(h.urls, node.URL)
 	}
 	working, stop := context.WithCancel(t.Context())
-	defer stop()
 	var workers sync.WaitGroup
+	defer workers.Wait()
+	defer stop()
 	for i, lock := range []string{"first/lock", "second/lock"} {
 		n.namespace = strings.TrimSuffix(lock, "/lock")
 		for j := range 3 {
@@ -53,9 +55,9 @@ func TestChaosHoldersNeverOverlap(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, uint64(100+i)))
 		workers.Go(func() { h.takeAway(working, random, lock) })
 	}
-	for round := 0; !n.over(round) && !t.Failed(); round++ {
+	for round := 0; !n.over(round, h.coverage(t)) && !t.Failed(); round++ {
 		for _, f := range dealt {
-			if n.over(round) {
+			if n.over(round, h.coverage(t)) {
 				break
 			}
 			if err := f.strike(&n); err != nil {
@@ -113,18 +115,21 @@ func (h *competition) takeAway(ctx context.Context, random *rand.Rand, lock stri
 	}
 }
 
+// recordInterval is the time between two records of a shell, each of which starts two processes.
+var recordInterval = soak.Size(100*time.Millisecond, 20*time.Millisecond)
+
 // recordingScript records from a shell and from a process in a session of its own, which
 // both ignore SIGTERM. The first one ends by itself.
 const recordingScript = `trap "" TERM
-record() { echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep 0.02; }
-(exec setsid sh -c 'while :; do echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep 0.02; done') >>%[1]s &
+record() { echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep %[3]g; }
+(exec setsid sh -c 'while :; do echo "$LOCKD_FENCING_TOKEN $(date +%%s%%N)"; sleep %[3]g; done') >>%[1]s &
 i=0; while [ $i -lt %[2]d ]; do record; i=$((i+1)); done >>%[1]s`
 
 // runCommands runs one command after the other under a lock.
 func (h *competition) runCommands(t *testing.T, ctx context.Context, random *rand.Rand, lock string) {
 	for ctx.Err() == nil {
 		ttl := 2*time.Second + time.Duration(random.Int64N(int64(time.Second)))
-		script := fmt.Sprintf(recordingScript, h.recordFile(lock), random.IntN(50))
+		script := fmt.Sprintf(recordingScript, h.recordFile(lock), random.IntN(int(time.Second/recordInterval)), recordInterval.Seconds())
 		cmd := exec.CommandContext(ctx, h.binary, "run", "--ttl", ttl.String(), "--grace", "200ms", "--addr", strings.Join(h.urls, ","), lock, "--", "sh", "-c", script)
 		// When a command of "lockd run" ends, the kernel hangs up its process group if that has
 		// stopped processes and no parent in the session. Paused nodes must not be in it.
@@ -185,40 +190,51 @@ func (h *competition) recordWhileHeld(l *lockclient.Lock, lock string) error {
 	return nil
 }
 
+// record says that the holder with a token was at work at a time.
+type record struct{ token, at int64 }
+
+// records returns the records of a lock, sorted by time, and the number of its holders.
+func (h *competition) records(t *testing.T, lock string) (records []record, holders int) {
+	text, err := os.ReadFile(h.recordFile(lock))
+	if err != nil && !errors.Is(err, os.ErrNotExist) { // it has had no holder yet
+		t.Fatal(err)
+	}
+	tokens := map[int64]bool{}
+	for line := range strings.Lines(string(text)) {
+		var r record
+		if _, err := fmt.Sscan(line, &r.token, &r.at); err != nil {
+			continue // the writer was killed
+		}
+		records = append(records, r)
+		tokens[r.token] = true
+	}
+	slices.SortStableFunc(records, func(a, b record) int { return int(a.at - b.at) })
+	return records, len(tokens)
+}
+
+func (h *competition) coverage(t *testing.T) coverage {
+	_, first := h.records(t, "first/lock")
+	_, second := h.records(t, "second/lock")
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return coverage{
+		"each lock had 20 holders": min(first, second) >= 20,
+		"a command lost its lock":  h.statuses[124] > 0,
+		"a lock was taken away":    h.taken > 0,
+	}
+}
+
 func (h *competition) check(t *testing.T) {
 	for _, lock := range []string{"first/lock", "second/lock"} {
-		file, err := os.Open(h.recordFile(lock))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer file.Close()
-		type record struct{ token, at int64 }
-		var records []record
-		tokens := map[int64]bool{}
-		for lines := bufio.NewScanner(file); lines.Scan(); {
-			var r record
-			if _, err := fmt.Sscan(lines.Text(), &r.token, &r.at); err != nil {
-				continue // the writer was killed
-			}
-			records = append(records, r)
-			tokens[r.token] = true
-		}
-		slices.SortStableFunc(records, func(a, b record) int { return int(a.at - b.at) })
-		for i, r := range records[1:] {
-			if before := records[i]; before.token > r.token {
-				t.Errorf("%s: the holder with token %d was at work %v after the one with token %d", lock, r.token, time.Duration(r.at-before.at), before.token)
+		records, holders := h.records(t, lock)
+		for i := 1; i < len(records); i++ {
+			if before, r := records[i-1], records[i]; before.token > r.token {
+				t.Errorf("%s: the holder with token %d was at work %v after the one with token %d",
+					lock, r.token, time.Duration(r.at-before.at), before.token)
 			}
 		}
-		if len(tokens) < 20 {
-			t.Errorf("%s had only %d holders", lock, len(tokens))
-		}
-		t.Logf("%s: %d holders, %d records", lock, len(tokens), len(records))
+		t.Logf("%s: %d holders, %d records", lock, holders, len(records))
 	}
-	if h.statuses[124] == 0 {
-		t.Error("no command has lost its lock")
-	}
-	if h.taken == 0 {
-		t.Error("no lock was taken away")
-	}
+	h.coverage(t).require(t)
 	t.Logf("exit statuses of lockd run: %v; %d locks taken away", h.statuses, h.taken)
 }

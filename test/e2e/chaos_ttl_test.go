@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build slow
 
 package e2e
 
@@ -24,32 +24,30 @@ const (
 
 // Nodes are restarted one after the other until the locks of dead clients are free.
 func TestChaosDeadClientsThroughRollingRestart(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	blocked := leaveLocks(t, c)
-	restarts := 0
-	for ; !blocked.areFree(); restarts++ {
+	for restarts := 0; restarts < 3 || !blocked.areFree(); restarts++ {
 		n := c.Nodes[restarts%3]
 		n.Signal(syscall.SIGTERM)
-		n.AwaitExit(10 * time.Second)
+		n.AwaitExit(proc.Patience)
 		n.Start()
-		n.AwaitReady(20 * time.Second)
+		n.AwaitReady(proc.Patience)
 		blocked.waitFor(2 * time.Second)
-	}
-	if restarts < 3 {
-		t.Errorf("only %d nodes were restarted", restarts)
 	}
 	blocked.report()
 }
 
 // Leaders are killed with a pause of more than half a TTL.
 func TestChaosDeadClientsThroughKilledLeaders(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	blocked := leaveLocks(t, c)
 	for blocked.waitFor(deadClientTTL/2 - time.Second); !blocked.areFree(); blocked.waitFor(deadClientTTL/2 + 200*time.Millisecond) {
 		n := c.AwaitLeader(c.Nodes[0].URL, "dead-0")
 		n.Kill()
 		n.Start()
-		n.AwaitReady(20 * time.Second)
+		n.AwaitReady(proc.Patience)
 	}
 	blocked.report()
 }
@@ -71,11 +69,22 @@ func leaveLocks(t *testing.T, c *proc.Cluster) *blockedLocks {
 	b := &blockedLocks{t: t, free: make(chan struct{})}
 	for i := range 16 {
 		namespace := fmt.Sprint("dead-", i)
+		since := time.Now()
 		proc.PostJSON(c.Nodes[i%3].URL, acquirePath(namespace, "held"), m{"ttl": deadClientTTL.String()}).RequireStatus(t, 200)
-		b.await(c, namespace+"/held", &b.heldFor)
-		short := proc.PostJSON(c.Nodes[i%3].URL, "/v1/leases", m{"namespace": namespace, "ttl": "1s", "lock_delay": deadClientTTL.String()}).RequireStatus(t, 201)
-		proc.PostJSON(c.Nodes[i%3].URL, acquirePath(namespace, "delayed"), m{"lease": short.StringField("lease")}).RequireStatus(t, 200)
-		b.await(c, namespace+"/delayed", &b.delayedFor)
+		b.await(c, namespace+"/held", since, &b.heldFor)
+		// On a busy machine, such a short lease may expire before it has its lock.
+		proc.Eventually(t, proc.Patience, "a short lease has a lock", func() bool {
+			since = time.Now()
+			settings := m{"namespace": namespace, "ttl": "1s", "lock_delay": deadClientTTL.String()}
+			short := proc.PostJSON(c.Nodes[i%3].URL, "/v1/leases", settings).RequireStatus(t, 201).StringField("lease")
+			a := proc.PostJSON(c.Nodes[i%3].URL, acquirePath(namespace, "delayed"), m{"lease": short})
+			if a.ProblemCode == "lease_not_found" {
+				return false
+			}
+			a.RequireStatus(t, 200)
+			return true
+		})
+		b.await(c, namespace+"/delayed", since, &b.delayedFor)
 	}
 	go func() {
 		b.waiters.Wait()
@@ -84,9 +93,9 @@ func leaveLocks(t *testing.T, c *proc.Cluster) *blockedLocks {
 	return b
 }
 
-func (b *blockedLocks) await(c *proc.Cluster, lock string, times *[]time.Duration) {
-	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
-	client, since := lockclient.New(c.NodeURLs()...), time.Now()
+func (b *blockedLocks) await(c *proc.Cluster, lock string, since time.Time, times *[]time.Duration) {
+	ctx, cancel := context.WithTimeout(b.t.Context(), 2*time.Minute)
+	client := lockclient.New(c.NodeURLs()...)
 	b.waiters.Go(func() {
 		defer cancel()
 		l, err := client.Lock(ctx, lockclient.Exclusive(lock))
@@ -125,10 +134,10 @@ func (b *blockedLocks) report() {
 	slices.Sort(b.delayedFor)
 	b.t.Logf("dead clients with a TTL of %s blocked their locks for %v", deadClientTTL, b.heldFor)
 	b.t.Logf("a TTL of 1s and a lock-delay of %s: %v", deadClientTTL, b.delayedFor)
-	if worst := slices.Max(b.heldFor); worst > deadClientLimit || b.heldFor[0] < deadClientTTL-time.Second/2 {
+	if worst := slices.Max(b.heldFor); worst > promised(deadClientLimit) || b.heldFor[0] < deadClientTTL-time.Second/2 {
 		b.t.Errorf("the locks were free after %s to %s, want %s to %s", b.heldFor[0], worst, deadClientTTL, deadClientLimit)
 	}
-	if worst := slices.Max(b.delayedFor); worst > deadClientLimit+time.Second*3/2 || b.delayedFor[0] < deadClientTTL {
+	if worst := slices.Max(b.delayedFor); worst > promised(deadClientLimit+time.Second*3/2) || b.delayedFor[0] < deadClientTTL {
 		b.t.Errorf("the closed locks were free after %s to %s", b.delayedFor[0], worst)
 	}
 }

@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build slow
 
 package e2e
 
@@ -18,6 +18,9 @@ import (
 // no deadlock is reported, also while leaders change. Then three leases really wait for each
 // other, and every node says so within 5 s.
 func TestDeadlocksAreReported(t *testing.T) {
+	parallelUnlessTimed(t)
+	seed := newSeed(t)
+	random := rand.New(rand.NewPCG(seed, 0))
 	namespaces := []string{"red", "green", "blue"}
 	c := proc.StartCluster(t, proc.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), max(10*time.Second, *chaosDuration))
@@ -25,8 +28,10 @@ func TestDeadlocksAreReported(t *testing.T) {
 	var clients sync.WaitGroup
 	for i := range 24 {
 		clients.Go(func() {
+			random := rand.New(rand.NewPCG(seed, uint64(1+i)))
 			for n := 0; ctx.Err() == nil; n++ {
-				holdInOrder(ctx, c.Nodes[(i+n)%len(c.Nodes)].URL, namespaces)
+				holdInOrder(ctx, random, c.Nodes[(i+n)%len(c.Nodes)].URL, namespaces)
+				throttle(20 * time.Millisecond)
 			}
 		})
 	}
@@ -42,10 +47,10 @@ func TestDeadlocksAreReported(t *testing.T) {
 			waits += len(v.Body["waits"].([]any))
 		}
 		if time.Now().After(nextCrash) {
-			n := c.Nodes[rand.IntN(len(c.Nodes))]
+			n := c.Nodes[random.IntN(len(c.Nodes))]
 			n.Kill()
 			n.Start()
-			n.AwaitReady(20 * time.Second)
+			n.AwaitReady(proc.Patience)
 			nextCrash = time.Now().Add(20 * time.Second)
 		}
 	}
@@ -58,21 +63,21 @@ func TestDeadlocksAreReported(t *testing.T) {
 
 // holdInOrder takes a lock in each namespace under one lease, in the order of the namespaces, and
 // keeps them for longer than the time between two searches for deadlocks.
-func holdInOrder(ctx context.Context, url string, namespaces []string) {
-	created := proc.PostJSON(url, "/v1/leases", m{"owner": "in order", "ttl": "10s", "namespace": namespaces[rand.IntN(len(namespaces))]})
+func holdInOrder(ctx context.Context, random *rand.Rand, url string, namespaces []string) {
+	created := proc.PostJSON(url, "/v1/leases", m{"owner": "in order", "ttl": "10s", "namespace": namespaces[random.IntN(len(namespaces))]})
 	if created.StatusCode != http.StatusCreated {
 		return
 	}
 	secret := created.StringField("lease")
 	defer proc.SendRequest(context.WithoutCancel(ctx), http.MethodDelete, url, "/v1/leases/"+secret, nil, "")
 	for _, namespace := range namespaces {
-		path := fmt.Sprintf("/v1/namespaces/%s/locks/l%d/acquire", namespace, rand.IntN(3))
+		path := fmt.Sprintf("/v1/namespaces/%s/locks/l%d/acquire", namespace, random.IntN(3))
 		if got := proc.SendRequest(ctx, http.MethodPost, url, path, m{"lease": secret, "wait": "8s"}, ""); got.StatusCode != http.StatusOK {
 			return
 		}
 	}
 	select {
-	case <-time.After(rand.N(3 * time.Second)):
+	case <-time.After(time.Duration(random.Int64N(int64(3 * time.Second)))):
 	case <-ctx.Done():
 	}
 }
@@ -88,22 +93,22 @@ func closeCircle(t *testing.T, c *proc.Cluster, namespaces []string) {
 	defer cancel()
 	var secrets []string
 	for i, namespace := range namespaces {
-		secrets = append(secrets, proc.PostJSON(url, "/v1/leases", m{"owner": namespace, "ttl": "1m", "namespace": namespace}).StringField("lease"))
+		secrets = append(secrets, proc.PostJSON(url, "/v1/leases", m{"owner": namespace, "ttl": "10m", "namespace": namespace}).StringField("lease"))
 		proc.PostJSON(url, lock(i), m{"lease": secrets[i]}).RequireStatus(t, http.StatusOK)
 	}
 	closed := time.Now()
 	for i, secret := range secrets {
 		waiters.Go(func() {
-			proc.SendRequest(ctx, http.MethodPost, url, lock(i+1), m{"lease": secret, "wait": "30s"}, "")
+			proc.SendRequest(ctx, http.MethodPost, url, lock(i+1), m{"lease": secret, "wait": "5m"}, "")
 		})
 	}
 	for _, n := range c.Nodes {
-		proc.Eventually(t, 5*time.Second, n.Name+" reports the deadlock", func() bool {
+		proc.Eventually(t, promised(5*time.Second), n.Name+" reports the deadlock", func() bool {
 			found, _ := proc.GetJSON(n.URL, "/v1/waits").Body["deadlocks"].([]any)
 			return len(found) == 1 && len(found[0].([]any)) == count
 		})
 	}
-	if took := time.Since(closed); took > 5*time.Second {
+	if took := time.Since(closed); took > promised(5*time.Second) {
 		t.Errorf("the deadlock was reported after %s", took)
 	} else {
 		t.Logf("all nodes reported the deadlock after %s", took)

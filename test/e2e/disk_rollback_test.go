@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -7,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -56,11 +57,11 @@ func TestSecondProcessOnACopyIsRefused(t *testing.T) {
 	n := c.Nodes[1]
 	twin := c.PrepareTwin(n, copyDir(t, n.DataDir))
 	twin.Start()
-	if code := twin.AwaitExit(15 * time.Second); code <= 0 {
+	if code := twin.AwaitExit(proc.Patience); code <= 0 {
 		t.Errorf("exit code %d", code)
 	}
 	c.Nodes[0].Kill() // now the quorum needs n
-	retry(t, 10*time.Second, func() proc.Response { return proc.PostJSON(n.URL, acquirePath("jobs", "one"), m{"ttl": "60s"}) })
+	retry(t, func() proc.Response { return proc.PostJSON(n.URL, acquirePath("jobs", "one"), m{"ttl": "60s"}) })
 	if n.HasExited() {
 		t.Error("the node itself ended")
 	}

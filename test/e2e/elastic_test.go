@@ -1,3 +1,5 @@
+//go:build slow || soak
+
 package e2e
 
 import (
@@ -11,11 +13,15 @@ import (
 	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // elasticGap is the maximum time that a client may wait for a response while the cluster
 // changes: an election, and the delays of a busy machine.
 const elasticGap = 5 * time.Second
+
+// elasticRate limits the pairs per second of all clients together, except in the soak.
+const elasticRate = 30
 
 // elastic is a load on a cluster that changes. Each client acquires and releases locks at
 // random nodes, and checks that no other client has the same lock.
@@ -25,7 +31,10 @@ type elastic struct {
 	locks   []elasticLock // one for each namespace
 	pairs   atomic.Int64
 
+	keys atomic.Int64 // makes idempotency keys unique
+
 	mu      sync.Mutex
+	random  *rand.Rand
 	urls    []string // REST addresses of the present nodes
 	broken  []string
 	retried map[string]int // repeated requests by error code
@@ -41,24 +50,32 @@ type elasticLock struct {
 
 func newElastic(t *testing.T, c *proc.Cluster, namespaces int) *elastic {
 	e := &elastic{t: t, cluster: c, locks: make([]elasticLock, namespaces), retried: map[string]int{}}
+	e.random = rand.New(rand.NewPCG(soak.Seed(1), 0))
 	e.serve(c.Nodes...)
 	return e
 }
 
-// start starts the clients. They work until stop is called.
+// start starts the clients. They work until stop is called, and until they have done a few pairs for each lock.
 func (e *elastic) start(clients int) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var working sync.WaitGroup
-	for range clients {
+	for i := range clients {
 		working.Go(func() {
+			random := rand.New(rand.NewPCG(soak.Seed(1), uint64(1+i)))
 			for ctx.Err() == nil {
-				e.pair(rand.IntN(len(e.locks)))
+				e.pair(random.IntN(len(e.locks)))
+				throttle(time.Duration(clients) * time.Second / elasticRate)
 			}
 		})
 	}
-	stop = func() { cancel(); working.Wait() }
-	e.t.Cleanup(stop)
-	return stop
+	e.t.Cleanup(func() { cancel(); working.Wait() })
+	return func() {
+		e.t.Helper()
+		enough := int64(soak.Size(4, 10) * len(e.locks))
+		proc.Eventually(e.t, proc.Patience, fmt.Sprint(enough, " pairs"), func() bool { return e.pairs.Load() >= enough })
+		cancel()
+		working.Wait()
+	}
 }
 
 // hold creates a lease and acquires one lock in each of the given number of namespaces.
@@ -77,7 +94,7 @@ func (e *elastic) hold(namespaces int) (holder proc.Response, held map[string]in
 func (e *elastic) url() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.urls[rand.IntN(len(e.urls))]
+	return e.urls[e.random.IntN(len(e.urls))]
 }
 
 func (e *elastic) serve(nodes ...*proc.Node) {
@@ -99,7 +116,7 @@ func (e *elastic) complain(format string, args ...any) {
 func (e *elastic) pair(i int) {
 	path, l := lockPath(fmt.Sprint("elastic-", i), "x"), &e.locks[i]
 	began := time.Now()
-	a := e.ask(path+"/acquire", m{"ttl": "60s", "wait": "10s"})
+	a := e.ask(path+"/acquire", m{"ttl": "10m", "wait": "1m"})
 	e.waited(path, l, began)
 	if a.StatusCode != 200 {
 		e.complain("%s: acquire: %+v", path, a)
@@ -128,7 +145,7 @@ func (e *elastic) pair(i int) {
 // waited records how long a client waited for a response. Time before the measurement began does
 // not count: it had another cause, for example the election after a node was killed.
 func (e *elastic) waited(path string, l *elasticLock, began time.Time) {
-	if waited := time.Since(began); waited > elasticGap {
+	if waited := time.Since(began); waited > promised(elasticGap) {
 		e.complain("%s: a client waited for %s", path, waited)
 	}
 	l.mu.Lock()
@@ -147,9 +164,9 @@ type asked struct {
 
 // ask sends a request, and repeats it with the same key while the error allows a retry.
 func (e *elastic) ask(path string, body m) (a asked) {
-	key := fmt.Sprint("elastic-", rand.Uint64())
-	for a.tries < 100 {
-		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	key := fmt.Sprint("elastic-", e.keys.Add(1))
+	for end := time.Now().Add(proc.Patience); time.Now().Before(end); {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*proc.Patience)
 		a.Response = proc.SendRequest(ctx, "POST", e.url(), path, body, key)
 		cancel()
 		a.tries++
@@ -229,15 +246,12 @@ func (e *elastic) mustBeSound() {
 }
 
 // report logs the measured values since the last measurement, and fails the test if a client has
-// seen a violation or waited too long, or if there were too few pairs.
+// seen a violation or waited too long.
 func (e *elastic) report() {
 	e.t.Helper()
 	e.mustBeSound()
 	seen := e.collect()
 	e.t.Logf("%d pairs; gaps: at most %s, median %s; retried: %v", e.pairs.Load(), seen.longest(), seen.gaps[len(seen.gaps)/2], seen.retried)
-	if e.pairs.Load() < 10*int64(len(e.locks)) {
-		e.t.Errorf("only %d pairs", e.pairs.Load())
-	}
 }
 
 // change requests a change of the cluster and waits until it is done.
@@ -252,7 +266,7 @@ func (e *elastic) change(method, path string, body any) {
 func (e *elastic) awaitChange(id string) {
 	e.t.Helper()
 	var a proc.Response
-	for limit := time.Now().Add(5 * time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	for limit := time.Now().Add(5 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		a = proc.GetJSON(e.url(), "/v1/cluster/changes/"+id)
 		if a.StringField("state") == "done" {
 			return
@@ -312,7 +326,7 @@ func (e *elastic) mustKnowGroups(nodes []*proc.Node, namespace string) {
 	e.t.Helper()
 	full := proc.GetJSON(e.url(), "/v1/cluster/ring?namespace="+namespace).RequireStatus(e.t, 200).NumberField("group")
 	without := 0
-	proc.Eventually(e.t, 10*time.Second, "every node knows every group", func() bool {
+	proc.Eventually(e.t, proc.Patience, "every node knows every group", func() bool {
 		without = 0
 		for _, n := range nodes {
 			groups, _ := proc.GetJSON(n.URL, "/v1/cluster").Body["groups"].([]any)
@@ -330,5 +344,16 @@ func (e *elastic) mustKnowGroups(nodes []*proc.Node, namespace string) {
 	})
 	if without == 0 {
 		e.t.Error("every node has a replica of every group: the test exercised nothing")
+	}
+}
+
+// mustHold checks that the lease holds the lock in each namespace, with these tokens.
+func mustHold(t *testing.T, url, lock, leaseID string, tokens map[string]int64) {
+	t.Helper()
+	for namespace, token := range tokens {
+		a := retry(t, func() proc.Response { return proc.GetJSON(url, lockPath(namespace, lock)) })
+		if h := holders(a); len(h) != 1 || h[0] != token || a.Body["holders"].([]any)[0].(m)["lease_id"] != leaseID {
+			t.Errorf("%s/%s is %v, want it held under %d by %s", namespace, lock, a.Body, token, leaseID)
+		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -38,6 +40,7 @@ func startLocking(t *testing.T, newLocker func(i int) *lockclient.Client) (stop 
 					t.Error(err)
 				}
 				locked.Add(1)
+				throttle(200 * time.Millisecond)
 			}
 		})
 	}
@@ -96,10 +99,10 @@ func TestOpenClusterIsSecured(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		n.Signal(syscall.SIGTERM)
-		n.AwaitExit(20 * time.Second)
+		n.AwaitExit(proc.Patience)
 		n.Args = append(n.Args, "--secure")
 		n.Start()
-		proc.Eventually(t, 20*time.Second, n.Name+" shows the lock over HTTPS", func() bool {
+		proc.Eventually(t, proc.Patience, n.Name+" shows the lock over HTTPS", func() bool {
 			output, ok := lockd(ask(n, "status", "jobs/migration")...)
 			return ok && strings.Contains(output, "exclusive")
 		})

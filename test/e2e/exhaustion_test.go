@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -75,11 +77,11 @@ func TestExhaustion(t *testing.T) {
 	}
 	// With a key, the HTTP client repeats a request if the node has closed the connection.
 	send := func(method, url, path string, body any) proc.Response {
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), proc.Patience)
 		defer cancel()
 		return proc.SendRequest(ctx, method, url, path, body, rand.Text())
 	}
-	held := send("POST", crowded.URL, acquirePath("jobs", "held"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	held := send("POST", crowded.URL, acquirePath("jobs", "held"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	session := send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 200)
 
 	metadata := m{"text": strings.Repeat("x", 4000)}
@@ -105,7 +107,7 @@ func TestExhaustion(t *testing.T) {
 	leases := make([]string, 8)
 	inParallel(func(client int) {
 		for {
-			a := send("POST", crowded.URL, "/v1/leases", m{"namespace": "jobs", "ttl": "60s", "metadata": metadata})
+			a := send("POST", crowded.URL, "/v1/leases", m{"namespace": "jobs", "ttl": "10m", "metadata": metadata})
 			if a.StatusCode != 201 {
 				if a.ProblemCode != "quota_exceeded" || a.StringField("quota") != "group_bytes" || a.Header.Get("Retry-After") == "" {
 					t.Errorf("a lease too many: %+v", a)
@@ -131,8 +133,9 @@ func TestExhaustion(t *testing.T) {
 
 // However many clients wait at a node, the holder can renew its lease and release its lock there.
 func TestWaitsLeaveConnectionsToHolders(t *testing.T) {
+	t.Parallel()
 	n := proc.StartCluster(t, proc.Options{MaxOpenFiles: 256}).Nodes[0]
-	held := proc.PostJSON(n.URL, acquirePath("jobs", "held"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	held := proc.PostJSON(n.URL, acquirePath("jobs", "held"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -141,7 +144,7 @@ func TestWaitsLeaveConnectionsToHolders(t *testing.T) {
 	refusals := make(chan proc.Response, count)
 	for range count {
 		clients.Go(func() {
-			refusals <- proc.SendRequest(ctx, "POST", n.URL, acquirePath("jobs", "held"), m{"wait": "60s"}, "")
+			refusals <- proc.SendRequest(ctx, "POST", n.URL, acquirePath("jobs", "held"), m{"wait": "5m"}, "")
 		})
 	}
 	for r := <-refusals; r.ProblemCode != "unavailable"; r = <-refusals {
@@ -150,7 +153,7 @@ func TestWaitsLeaveConnectionsToHolders(t *testing.T) {
 		}
 	}
 	answers := func(path string, body m) {
-		proc.Eventually(t, 5*time.Second, path, func() bool { return proc.PostJSON(n.URL, path, body).StatusCode == 200 })
+		proc.Eventually(t, proc.Patience, path, func() bool { return proc.PostJSON(n.URL, path, body).StatusCode == 200 })
 	}
 	answers("/v1/leases/"+held.StringField("lease")+"/keepalive", m{})
 	answers(releasePath("jobs", "held"), m{"lease": held.StringField("lease")})

@@ -108,6 +108,7 @@ func wantInsecureNotices(t *testing.T) {
 
 // These are the settings of three containers without --secure or --insecure.
 func TestExposedClusterIsRestricted(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		c := startExposed(t, 3, privateIP)
 		for _, n := range c.Nodes {
@@ -141,6 +142,7 @@ func TestExposedClusterIsRestricted(t *testing.T) {
 }
 
 func TestExposedPeersRefusePublicMembers(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		c := startExposed(t, 2, publicIP)
 		proc.Eventually(t, time.Minute, "a node learns why it is refused", func() bool {
@@ -152,6 +154,7 @@ func TestExposedPeersRefusePublicMembers(t *testing.T) {
 }
 
 func TestExposedClusterWithInsecureServesEverybody(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		c := startExposed(t, 2, publicIP, "--insecure")
 		c.Nodes[0].AwaitReady(time.Minute)
@@ -165,6 +168,7 @@ func TestExposedClusterWithInsecureServesEverybody(t *testing.T) {
 
 // TLS alone is no access control. The node says so until the cluster is secured.
 func TestExposedNodeWithTLSIsInsecureWhileOpen(t *testing.T) {
+	t.Parallel()
 	inOwnNetwork(t, func() {
 		ca := testca.New(t)
 		files := testca.WriteFiles(t, t.TempDir(), ca.Issue(testca.Request{DNSNames: []string{"localhost"}}), ca)

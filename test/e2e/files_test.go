@@ -1,13 +1,13 @@
+//go:build slow
+
 package e2e
 
 import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -17,21 +17,12 @@ import (
 func TestIdleConnectionsLeaveFilesToTheStore(t *testing.T) {
 	t.Parallel()
 	const limit = 128
-	limited := filepath.Join(t.TempDir(), "lockd")
-	script := fmt.Sprintf("#!/bin/sh\nulimit -n %d\nexec %s \"$@\"\n", limit, proc.BuildBinary(t))
-	if err := os.WriteFile(limited, []byte(script), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	c := proc.NewCluster(t, proc.Options{NodeArgs: []string{"--snapshot-after", "1MiB"}})
+	c := proc.StartCluster(t, proc.Options{MaxOpenFiles: limit, NodeArgs: []string{"--snapshot-after", "1MiB"}})
 	n := c.Nodes[0]
-	n.SetBinary(limited)
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	for _, n := range c.Nodes {
-		n.AwaitReady(20 * time.Second)
-	}
 	linksOf := func(n *proc.Node) int { return len(n.OutputLines("link to peer is up")) }
+	for _, other := range c.OtherNodes(n) { // a node is ready with one link
+		proc.Eventually(t, proc.Patience, other.Name+" has both links", func() bool { return linksOf(other) >= 2 })
+	}
 	before := linksOf(c.Nodes[1]) + linksOf(c.Nodes[2])
 	for _, addr := range []string{strings.TrimPrefix(n.URL, "http://"), n.PeerAddr()} {
 		for range 2 * limit {
@@ -54,7 +45,7 @@ func TestIdleConnectionsLeaveFilesToTheStore(t *testing.T) {
 	other := c.Nodes[1]
 	other.Kill()
 	other.Start()
-	other.AwaitReady(20 * time.Second)
+	other.AwaitReady(proc.Patience)
 	proc.PostJSON(other.URL, acquirePath("jobs", "two"), m{"ttl": "60s"}).RequireStatus(t, 200)
 	if n.HasExited() {
 		t.Errorf("the node has ended: %s", n.OutputTail())

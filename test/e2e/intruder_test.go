@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -28,6 +30,7 @@ import (
 	"lockd/internal/pki"
 	"lockd/internal/testing/badraft"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 	"lockd/sharding"
 	"lockd/sharding/shardpb"
@@ -94,7 +97,7 @@ func (s *logSignal) Write(p []byte) (int, error) {
 // mustNotJoin asks to join the cluster, which must fail.
 func (i *intruder) mustNotJoin() {
 	i.t.Helper()
-	ctx, cancel := context.WithTimeout(i.t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(i.t.Context(), proc.Patience)
 	defer cancel()
 	if _, err := i.askToJoin(ctx); err == nil {
 		i.t.Error("the intruder has joined")
@@ -114,7 +117,7 @@ func (i *intruder) mustNotConnect() {
 	defer node.Close()
 	select {
 	case <-refused.logged:
-	case <-time.After(10 * time.Second):
+	case <-time.After(proc.Patience):
 		i.t.Fatal("the intruder has found no reason why it is not connected")
 	}
 	failed := make(chan error, 2)
@@ -185,7 +188,7 @@ func (c *invitedCluster) readAuthority(n *proc.Node) *pki.Authority {
 		c.t.Fatal(err)
 	}
 	n.Start()
-	n.AwaitReady(20 * time.Second)
+	n.AwaitReady(proc.Patience)
 	for _, e := range entries {
 		if i := bytes.Index(e.Data, []byte("-----BEGIN CERTIFICATE")); i >= 0 {
 			authority, err := pki.ParseAuthority(e.Data[i:])
@@ -256,7 +259,8 @@ func countConnectRefusals(t *testing.T, path string) (count int) {
 // end a process.
 func TestHostileMember(t *testing.T) {
 	t.Parallel()
-	const seed = 1
+	seed, count := soak.Seed(1), soak.Size(500, 2000)
+	t.Logf("seed %d", seed)
 	rng := mathrand.New(mathrand.NewPCG(seed, seed))
 	c := proc.StartCluster(t, proc.Options{})
 	i := newIntruder(t, c.Nodes[0], "", "hostile", 0, nil)
@@ -269,12 +273,12 @@ func TestHostileMember(t *testing.T) {
 	node := transport.New(transport.Config{LocalHello: i.hello, Listener: i.listener, PeerAddresses: addrs, Logger: zerolog.Nop()}, attackHandler{})
 	node.Start()
 	defer node.Close()
-	proc.Eventually(t, 10*time.Second, "the stranger is connected", func() bool {
+	proc.Eventually(t, proc.Patience, "the stranger is connected", func() bool {
 		return !slices.ContainsFunc(node.PeerStatuses(), func(s transport.PeerStatus) bool { return !s.Connected })
 	})
 	types := []raftpb.MessageType{raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgVote, raftpb.MsgAppResp, raftpb.MsgTimeoutNow, raftpb.MsgPreVote}
 	var answers sync.WaitGroup
-	for range 2000 {
+	for range count {
 		for _, victim := range node.PeerStatuses() {
 			m := raftpb.Message{Type: types[rng.IntN(len(types))], From: joined.Id, To: victim.Node, Term: 1 + rng.Uint64N(9), LogTerm: 1, Index: rng.Uint64N(99)}
 			node.SendMessages(victim.Node, []transport.GroupMessage{{Group: rng.Uint64N(7), Message: badraft.DistortMessage(rng, m)}})
@@ -288,12 +292,12 @@ func TestHostileMember(t *testing.T) {
 		if n.HasExited() {
 			t.Fatalf("%s has ended: %s", n.Name, n.OutputTail())
 		}
-		retry(t, 10*time.Second, func() proc.Response {
+		retry(t, func() proc.Response {
 			return proc.PostJSON(n.URL, acquirePath("jobs", n.Name), m{"ttl": "60s"})
 		})
 		refused += metric(t, n.URL, "lockd_group_refused_messages_total")
 	}
-	if refused < 1000 {
+	if refused < float64(count/2) {
 		t.Errorf("only %v messages were refused", refused)
 	}
 }

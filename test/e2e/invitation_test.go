@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -36,7 +38,7 @@ func startInvitedCluster(t *testing.T) *invitedCluster {
 	first := c.Nodes[0]
 	first.URL = strings.Replace(first.URL, "http://", "https://", 1)
 	first.Start()
-	first.AwaitReady(20 * time.Second)
+	first.AwaitReady(proc.Patience)
 	token, err := os.ReadFile(filepath.Join(first.DataDir, "admin.token"))
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +82,7 @@ func (c *invitedCluster) join(name string) *proc.Node {
 	args, _ := c.invite(name)
 	n := c.prepare(name, args)
 	n.Start()
-	n.AwaitReady(20 * time.Second)
+	n.AwaitReady(proc.Patience)
 	c.Nodes = append(c.Nodes, n)
 	return n
 }
@@ -103,7 +105,7 @@ func (c *invitedCluster) nodeNames() string {
 func (c *invitedCluster) mustServe(n *proc.Node) {
 	c.t.Helper()
 	request := lockclient.Request{Method: "POST", Path: acquirePath("jobs", n.Name), Body: m{"ttl": "60s"}}
-	retry(c.t, 20*time.Second, func() proc.Response { return proc.SendAs(context.Background(), c.adminToken, n.URL, request) })
+	retry(c.t, func() proc.Response { return proc.SendAs(context.Background(), c.adminToken, n.URL, request) })
 }
 
 // A new node is killed when it has created its data directory, when the cluster has added it,
@@ -122,11 +124,11 @@ func TestInvitedNodeIsKilledInEachStep(t *testing.T) {
 		{"it serves clients", func() bool { return len(n.OutputLines("lockd n2 serves")) > 0 }},
 	} {
 		n.Start()
-		proc.Eventually(t, 20*time.Second, step.name, step.reached)
+		proc.Eventually(t, proc.Patience, step.name, step.reached)
 		n.Kill()
 	}
 	n.Start()
-	n.AwaitReady(20 * time.Second)
+	n.AwaitReady(proc.Patience)
 	c.mustServe(n)
 	if names := c.nodeNames(); names != "n1 n2" {
 		t.Errorf("the cluster has the nodes %s", names)
@@ -144,26 +146,26 @@ func TestTwoProcessesHaveOneInvitation(t *testing.T) {
 	for _, n := range twins {
 		n.Start()
 	}
-	proc.Eventually(t, 20*time.Second, "one of them ends", func() bool { return twins[0].HasExited() || twins[1].HasExited() })
+	proc.Eventually(t, proc.Patience, "one of them ends", func() bool { return twins[0].HasExited() || twins[1].HasExited() })
 	if twins[0].HasExited() {
 		twins[0], twins[1] = twins[1], twins[0]
 	}
 	const advice = "the invitation was used or has expired: make another one with lockd access invite n3"
-	if code := twins[1].AwaitExit(20 * time.Second); code == 0 || len(twins[1].OutputLines(advice)) == 0 {
+	if code := twins[1].AwaitExit(proc.Patience); code == 0 || len(twins[1].OutputLines(advice)) == 0 {
 		t.Errorf("exit code %d, output %s", code, twins[1].OutputTail())
 	}
-	twins[0].AwaitReady(20 * time.Second)
+	twins[0].AwaitReady(proc.Patience)
 	c.mustServe(twins[0])
 	if names := c.nodeNames(); names != "n1 n2 n3" {
 		t.Errorf("the cluster has the nodes %s", names)
 	}
 	late, _ := c.invite("n4", "--ttl", "1s")
 	expiry := time.Now().Add(time.Second)
-	proc.Eventually(t, 20*time.Second, "the invitation has expired", func() bool { return time.Now().After(expiry) })
+	proc.Eventually(t, proc.Patience, "the invitation has expired", func() bool { return time.Now().After(expiry) })
 	for _, args := range [][]string{append(args, "--name", "n4"), late} {
 		stranger := c.prepare("n4", args)
 		stranger.Start()
-		if code := stranger.AwaitExit(20 * time.Second); code == 0 || len(stranger.OutputLines("make another one with lockd access invite n4")) == 0 {
+		if code := stranger.AwaitExit(proc.Patience); code == 0 || len(stranger.OutputLines("make another one with lockd access invite n4")) == 0 {
 			t.Errorf("exit code %d, output %s", code, stranger.OutputTail())
 		}
 	}
@@ -186,13 +188,13 @@ func TestInvitationOfSeveralNodes(t *testing.T) {
 	}
 	refuse := func(as, reason string) {
 		n := start(as)
-		if code := n.AwaitExit(20 * time.Second); code == 0 || len(n.OutputLines(reason)) == 0 {
+		if code := n.AwaitExit(proc.Patience); code == 0 || len(n.OutputLines(reason)) == 0 {
 			t.Errorf("%s: exit code %d, output %s", as, code, n.OutputTail())
 		}
 	}
 	refuse("web-1", `the invitation is for node`)
 	for _, as := range []string{"db-1", "db-2"} {
-		start(as).AwaitReady(20 * time.Second)
+		start(as).AwaitReady(proc.Patience)
 	}
 	refuse("db-3", "make another one with lockd access invite db-3")
 	if names := c.nodeNames(); names != "n1 db-1 db-2" {
@@ -272,16 +274,16 @@ func TestInvitationsAndAuthorityStayPrivate(t *testing.T) {
 		secrets.add("an invitation", secretPart(text))
 	}
 	n2 := start("n2", args)
-	n2.AwaitReady(20 * time.Second)
+	n2.AwaitReady(proc.Patience)
 	c.mustServe(n2)
-	start("n3", append(args, "--name", "n3")).AwaitExit(20 * time.Second)
-	start("n4", append(args, "--invitation", unused[:len(unused)-1])).AwaitExit(20 * time.Second)
+	start("n3", append(args, "--name", "n3")).AwaitExit(proc.Patience)
+	start("n4", append(args, "--invitation", unused[:len(unused)-1])).AwaitExit(proc.Patience)
 	elsewhere := slices.Clone(args)
 	elsewhere[slices.Index(args, "--join")+1] = proc.FreeAddress(t)
 	nowhere := start("n5", append(elsewhere, "--invitation", unused))
-	proc.Eventually(t, 20*time.Second, "n5 cannot join", func() bool { return len(nowhere.OutputLines("cannot join yet")) > 0 })
+	proc.Eventually(t, proc.Patience, "n5 cannot join", func() bool { return len(nowhere.OutputLines("cannot join yet")) > 0 })
 	nowhere.Signal(syscall.SIGQUIT)
-	nowhere.AwaitExit(20 * time.Second)
+	nowhere.AwaitExit(proc.Patience)
 	c.ask("POST", "/v1/access/invitations", m{"node": unused}).RequireStatus(t, 400)
 	c.ask("POST", "/v1/access/invitations", m{"node": "n6", "invitation": unused}).RequireStatus(t, 400)
 

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"testing"
-	"time"
 
 	lockclient "lockd/client"
 	"lockd/internal/testing/proc"
@@ -10,6 +9,7 @@ import (
 
 // A response names the leader of another node, and package client then asks that node.
 func TestClientsFindTheLeader(t *testing.T) {
+	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
 	leader := c.AwaitLeader(c.Nodes[0].URL, "jobs")
 	named := func(n *proc.Node) string {
@@ -19,7 +19,7 @@ func TestClientsFindTheLeader(t *testing.T) {
 		t.Errorf("the leader names %q", got)
 	}
 	other := c.OtherNodes(leader)[0]
-	proc.Eventually(t, 10*time.Second, "another node names the leader", func() bool { return "http://"+named(other) == leader.URL })
+	proc.Eventually(t, proc.Patience, "another node names the leader", func() bool { return "http://"+named(other) == leader.URL })
 
 	asked := make(chan string, 10)
 	locker := lockclient.New(other.URL)
@@ -40,5 +40,5 @@ func TestClientsFindTheLeader(t *testing.T) {
 		t.Errorf("the client began at %s, want %s", got, other.URL)
 	}
 	// The client first confirms, in the background, that the hint leads to the same cluster.
-	proc.Eventually(t, 10*time.Second, "the client follows the hint", func() bool { return lockOnce() == leader.URL })
+	proc.Eventually(t, proc.Patience, "the client follows the hint", func() bool { return lockOnce() == leader.URL })
 }

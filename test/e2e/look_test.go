@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build soak
 
 package e2e
 

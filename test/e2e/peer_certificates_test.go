@@ -1,3 +1,5 @@
+//go:build slow || browser
+
 package e2e
 
 import (
@@ -5,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 )
 
@@ -30,14 +31,4 @@ func (c *certifiedNodes) write(nodes []string, signer *testca.Authority, lifetim
 func (c *certifiedNodes) args(node string) []string {
 	f := testca.FilesIn(c.dirOf(node))
 	return []string{"--peer-cert", f.Certificate, "--peer-key", f.Key, "--peer-ca", f.Authorities, "--peer-names", "spiffe://test/lockd/*"}
-}
-
-// awaitExpiry waits until all nodes use certificates that expire after more than a time.
-func (c *certifiedNodes) awaitExpiry(nodes []*proc.Node, after time.Duration) {
-	c.t.Helper()
-	for _, n := range nodes {
-		proc.Eventually(c.t, 30*time.Second, n.Name+" uses its new certificate", func() bool {
-			return metric(c.t, n.URL, `lockd_tls_certificate_expires_seconds{use="peer"}`) > float64(time.Now().Add(after).Unix())
-		})
-	}
 }

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -41,7 +40,7 @@ func TestFilesArePrivate(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Nodes[0].Start()
-	c.Nodes[0].AwaitReady(20 * time.Second)
+	c.Nodes[0].AwaitReady(proc.Patience)
 	mustBePrivate(t, data)
 }
 

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -68,7 +67,7 @@ func useEveryFeature(t *testing.T, url string) {
 	proc.PostJSON(url, "/v1/leases/"+first.StringField("lease")+"/keepalive", nil).RequireStatus(t, 200)
 	second := make(chan proc.Response)
 	go func() { second <- proc.PostJSON(url, lock+"/acquire", map[string]any{"wait": "1m"}) }()
-	proc.Eventually(t, 10*time.Second, "the second client waits", func() bool { return proc.GetJSON(url, lock).NumberField("queue_length") == 1 })
+	proc.Eventually(t, proc.Patience, "the second client waits", func() bool { return proc.GetJSON(url, lock).NumberField("queue_length") == 1 })
 	release(first)
 	release((<-second).RequireStatus(t, 200))
 	backup, err := proc.OpenStream(t.Context(), url, "/v1/cluster/backup", "")
@@ -82,6 +81,7 @@ func useEveryFeature(t *testing.T, url string) {
 }
 
 func TestPrometheusFillsEveryPanelAndEvaluatesEveryAlert(t *testing.T) {
+	t.Parallel()
 	var dashboard struct {
 		Panels []struct {
 			Title   string
@@ -97,7 +97,7 @@ func TestPrometheusFillsEveryPanelAndEvaluatesEveryAlert(t *testing.T) {
 	}
 	c := proc.StartCluster(t, proc.Options{})
 	p := startPrometheus(t, c)
-	proc.Eventually(t, 30*time.Second, "Prometheus scrapes all nodes", func() bool {
+	proc.Eventually(t, proc.Patience, "Prometheus scrapes all nodes", func() bool {
 		up, ok := p.get("query?query=" + url.QueryEscape("sum(up) == 3"))
 		return ok && len(up["result"].([]any)) == 1
 	})
@@ -107,7 +107,7 @@ func TestPrometheusFillsEveryPanelAndEvaluatesEveryAlert(t *testing.T) {
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			expr := forSeconds.Replace(target.Expr)
-			proc.Eventually(t, 30*time.Second, panel.Title+" shows something: "+expr, func() bool {
+			proc.Eventually(t, proc.Patience, panel.Title+" shows something: "+expr, func() bool {
 				data, ok := p.get("query?query=" + url.QueryEscape(expr))
 				return ok && len(data["result"].([]any)) > 0
 			})

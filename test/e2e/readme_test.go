@@ -17,7 +17,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -29,6 +28,7 @@ var varying = []string{"lease", "lease_id", "token", "last_token", "index", "exp
 // one shell for each document. It compares the names and types of all fields in the
 // output, and the values of fields that are not in varying.
 func TestReadmeAndAPICommands(t *testing.T) {
+	t.Parallel()
 	for _, document := range []struct {
 		path  string
 		least int // minimum number of commands
@@ -78,6 +78,7 @@ func runSteps(t *testing.T, steps []consoleStep) {
 // TestReadmeThreeNodes starts three nodes with the commands in the README, but on free
 // ports.
 func TestReadmeThreeNodes(t *testing.T) {
+	t.Parallel()
 	const build = "go build ./cmd/lockd\n"
 	_, block, found := strings.Cut(readDocument(t, "README.md"), "```sh\n"+build)
 	block, _, closed := strings.Cut(block, "```")
@@ -110,7 +111,7 @@ func TestReadmeThreeNodes(t *testing.T) {
 	})
 	url := func(node string) string { return "http://127.0.0.1:" + rest + node }
 	for _, node := range []string{"1", "2", "3"} {
-		proc.Eventually(t, 60*time.Second, "n"+node+" is ready", func() bool { return proc.GetJSON(url(node), "/readyz").StatusCode == 200 })
+		proc.Eventually(t, proc.Patience, "n"+node+" is ready", func() bool { return proc.GetJSON(url(node), "/readyz").StatusCode == 200 })
 	}
 	const lock = "/v1/namespaces/jobs/locks/nightly"
 	proc.PostJSON(url("1"), lock+"/acquire", nil).RequireStatus(t, 200)
@@ -123,7 +124,7 @@ func TestReadmeThreeNodes(t *testing.T) {
 func freePorts(t *testing.T) (prefix string) {
 	t.Helper()
 	for range 100 {
-		prefix = strconv.Itoa(1100 + rand.IntN(2000)) // below the range from which the kernel chooses ports of clients
+		prefix = strconv.Itoa(3000 + rand.IntN(270)) // between the ports of proc.FreeAddress and those of clients
 		free := true
 		for _, last := range []string{"1", "2", "3"} {
 			l, err := net.Listen("tcp", "127.0.0.1:"+prefix+last)

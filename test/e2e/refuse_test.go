@@ -3,7 +3,6 @@ package e2e
 import (
 	"os"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -13,14 +12,14 @@ import (
 func TestNodeWithAnEmptyDiskIsRefused(t *testing.T) {
 	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
-	held := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "one"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	held := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "one"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	lost := c.Nodes[2]
 	lost.Kill()
 	if err := os.RemoveAll(lost.DataDir); err != nil {
 		t.Fatal(err)
 	}
 	lost.Start()
-	if code := lost.AwaitExit(10 * time.Second); code <= 0 {
+	if code := lost.AwaitExit(proc.Patience); code <= 0 {
 		t.Errorf("exit code %d", code)
 	}
 	// The other nodes refuse the new data directory, and know of commits that it does not have.
@@ -28,7 +27,7 @@ func TestNodeWithAnEmptyDiskIsRefused(t *testing.T) {
 	if len(lost.OutputLines("another data directory"))+len(lost.OutputLines("went back to an earlier state")) == 0 {
 		t.Errorf("the log does not give the reason: %s", lost.OutputTail())
 	}
-	a := retry(t, 5*time.Second, func() proc.Response { return proc.GetJSON(c.Nodes[1].URL, lockPath("jobs", "one")) })
+	a := retry(t, func() proc.Response { return proc.GetJSON(c.Nodes[1].URL, lockPath("jobs", "one")) })
 	if h := holders(a); len(h) != 1 || h[0] != held.NumberField("token") {
 		t.Errorf("the lock is held by %v, not by %d", h, held.NumberField("token"))
 	}
@@ -47,7 +46,7 @@ func TestDataOfAnotherClusterIsRefused(t *testing.T) {
 		return t.TempDir()
 	}})
 	c.Nodes[0].Start()
-	if code := c.Nodes[0].AwaitExit(10 * time.Second); code <= 0 {
+	if code := c.Nodes[0].AwaitExit(proc.Patience); code <= 0 {
 		t.Errorf("exit code %d", code)
 	}
 	if len(c.Nodes[0].OutputLines("give it an empty data directory")) == 0 {
@@ -61,7 +60,7 @@ func TestDataDirectoryInUse(t *testing.T) {
 	first := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
 	second := proc.NewCluster(t, proc.Options{NodeCount: 1, DataDir: func(int) string { return first.DataDir }}).Nodes[0]
 	second.Start()
-	if code := second.AwaitExit(10 * time.Second); code <= 0 {
+	if code := second.AwaitExit(proc.Patience); code <= 0 {
 		t.Errorf("exit code %d", code)
 	}
 	if len(second.OutputLines("in use by another lockd")) == 0 {

@@ -1,25 +1,16 @@
+//go:build slow
+
 package e2e
 
 import (
 	"maps"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
-
-// lockd runs a command line and returns its output.
-func lockd(t *testing.T, args ...string) string {
-	t.Helper()
-	out, err := exec.Command(proc.BuildBinary(t), args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("lockd %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-	return string(out)
-}
 
 // All nodes are lost, and the backup is older than their latest grants. A new cluster
 // from this backup must have the same holders and tokens as the backup, and later tokens
@@ -27,19 +18,19 @@ func lockd(t *testing.T, args ...string) string {
 func TestRestoreAfterAllNodesAreGone(t *testing.T) {
 	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
-	pair := proc.PostJSON(c.Nodes[0].URL, "/v1/multilock/acquire", m{"ttl": "60s", "locks": []m{{"namespace": "left", "lock": "x"}, {"namespace": "right", "lock": "x"}}}).RequireStatus(t, 200)
+	pair := proc.PostJSON(c.Nodes[0].URL, "/v1/multilock/acquire", m{"ttl": "10m", "locks": []m{{"namespace": "left", "lock": "x"}, {"namespace": "right", "lock": "x"}}}).RequireStatus(t, 200)
 	tokens := map[string]int64{}
 	for _, g := range pair.Body["grants"].([]any) {
 		tokens[g.(m)["namespace"].(string)] = int64(g.(m)["token"].(float64))
 	}
 	l := startLoad(t, c, 8)
-	l.awaitProgress(300)
+	l.awaitProgress(soak.Size(100, 300))
 	l.mu.Lock()
 	held := maps.Clone(l.held)
 	l.mu.Unlock()
 	file := filepath.Join(t.TempDir(), "backup.zip")
 	t.Log(lockd(t, "cluster", "backup", file, "--addr", strings.Join(c.NodeURLs(), ",")))
-	l.awaitProgress(300)
+	l.awaitProgress(soak.Size(100, 300))
 	l.stop(c.Nodes[0].URL)
 	for _, n := range c.Nodes {
 		n.Kill()
@@ -61,7 +52,7 @@ func TestRestoreAfterAllNodesAreGone(t *testing.T) {
 			t.Errorf("%s was granted with token %d and is held by %v", lock, token, h)
 		}
 	}
-	proc.Eventually(t, 10*time.Second, "a grant", func() bool {
+	proc.Eventually(t, proc.Patience, "a grant", func() bool {
 		return proc.PostJSON(url, acquirePath("new", "lock"), m{"ttl": "1s"}).StatusCode == 200
 	})
 	for lock, token := range l.tokens {

@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -65,6 +67,7 @@ func (l *tokenLoad) hammer(ctx context.Context, client int) {
 		l.send(n, n.URL, get(lockPath("jobs", lock)))
 		l.send(n, n.URL, get("/v1/namespaces"))
 		l.send(n, l.consulURLs[n.Name], get("/v1/agent/self"))
+		throttle(200 * time.Millisecond)
 	}
 }
 

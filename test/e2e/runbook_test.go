@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"lockd/api"
 	"lockd/internal/testing/proc"
@@ -46,7 +45,7 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 		job1, job2 := hold(t, c, "job 1", "table1"), hold(t, c, "job 2", "table2")
 		waitFor(t, c, job1, "table2")
 		waitFor(t, c, job2, "table1")
-		proc.Eventually(t, 10*time.Second, "the deadlock is found", func() bool {
+		proc.Eventually(t, proc.Patience, "the deadlock is found", func() bool {
 			found, _ := proc.GetJSON(c.Nodes[0].URL, "/v1/waits").RequireStatus(t, 200).Body["deadlocks"].([]any)
 			return len(found) == 1
 		})
@@ -54,7 +53,7 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 	"LockdHoldersDie": func(t *testing.T, c *proc.Cluster) {
 		url := c.Nodes[0].URL
 		proc.PostJSON(url, acquirePath("jobs", "nightly"), m{"ttl": "1s", "owner": "host 7"}).RequireStatus(t, 200)
-		proc.Eventually(t, 5*time.Second, "the lock has expired", func() bool {
+		proc.Eventually(t, proc.Patience, "the lock has expired", func() bool {
 			return proc.GetJSON(url, lockPath("jobs", "nightly")).RequireStatus(t, 200).Body["held"] == false
 		})
 	},
@@ -62,7 +61,7 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 
 func newLease(t *testing.T, c *proc.Cluster, owner string) string {
 	t.Helper()
-	return proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "30s", "owner": owner}).RequireStatus(t, 201).StringField("lease")
+	return proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "10m", "owner": owner}).RequireStatus(t, 201).StringField("lease")
 }
 
 // hold takes a lock of the namespace jobs with a new lease, and returns the lease.
@@ -81,10 +80,10 @@ func waitFor(t *testing.T, c *proc.Cluster, lease, lock string) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		proc.SendRequest(ctx, "POST", c.Nodes[0].URL, acquirePath("jobs", lock), m{"lease": lease, "wait": "60s"}, "")
+		proc.SendRequest(ctx, "POST", c.Nodes[0].URL, acquirePath("jobs", lock), m{"lease": lease, "wait": "5m"}, "")
 	}()
 	t.Cleanup(func() { stop(); <-done })
-	proc.Eventually(t, 5*time.Second, "the request waits", func() bool {
+	proc.Eventually(t, proc.Patience, "the request waits", func() bool {
 		return proc.GetJSON(c.Nodes[0].URL, lockPath("jobs", lock)).RequireStatus(t, 200).NumberField("queue_length") == 1
 	})
 }
@@ -93,7 +92,7 @@ func waitFor(t *testing.T, c *proc.Cluster, lease, lock string) {
 // groups if these are a majority.
 func awaitNodes(t *testing.T, c *proc.Cluster, up int) {
 	t.Helper()
-	proc.Eventually(t, 20*time.Second, fmt.Sprintf("%d nodes are up", up), func() bool {
+	proc.Eventually(t, proc.Patience, fmt.Sprintf("%d nodes are up", up), func() bool {
 		var view api.Cluster
 		raw, err := json.Marshal(proc.GetJSON(c.Nodes[0].URL, "/v1/cluster").RequireStatus(t, 200).Body)
 		if err != nil || json.Unmarshal(raw, &view) != nil {
@@ -107,6 +106,7 @@ func awaitNodes(t *testing.T, c *proc.Cluster, up int) {
 
 // TestRunbook follows docs/runbook.md from its beginning to its end on one cluster.
 func TestRunbook(t *testing.T) {
+	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
 	host := runbookHost{c, t.TempDir()}
 	if err := os.Symlink(proc.BuildBinary(t), host.dir+"/lockd"); err != nil {
@@ -128,7 +128,7 @@ func TestRunbook(t *testing.T) {
 		})
 	}
 	for _, n := range c.Nodes {
-		n.AwaitReady(10 * time.Second)
+		n.AwaitReady(proc.Patience)
 	}
 }
 
@@ -165,13 +165,17 @@ type runbookHost struct {
 func (h *runbookHost) follow(t *testing.T, s runbookStep) {
 	t.Helper()
 	addrs, journal := strings.Join(h.cluster.NodeURLs(), ","), ""
-	command := strings.ReplaceAll(s.command, "lockd watch", "timeout --preserve-status 1 lockd watch")
+	command := s.command
+	if watch, grep, ok := strings.Cut(command, " | "); ok && strings.HasPrefix(watch, "lockd watch") {
+		// It never exits by itself. Stop it after the first match, as a person would.
+		command = fmt.Sprintf("exec 3< <(exec timeout 60 %s); %s -m1 <&3; status=$?; kill $!; exit $status", watch, grep)
+	}
 	if s.node != "" {
 		n := h.cluster.Node(s.node)
 		if command == "systemctl start lockd" {
 			if n.HasExited() {
 				n.Start()
-				n.AwaitReady(20 * time.Second)
+				n.AwaitReady(proc.Patience)
 			}
 			return
 		}

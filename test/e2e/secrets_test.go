@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -19,7 +21,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	lockclient "lockd/client"
 	"lockd/internal/testing/proc"
@@ -189,14 +190,14 @@ func (r *secretRun) useLocks(n *proc.Node, token string) {
 	ask := func(q lockclient.Request) m { return r.ask(token, n.URL, q) }
 	withKey := func(q lockclient.Request, key string) lockclient.Request { q.IdempotencyKey = key; return q }
 	key := r.newKey()
-	lease := ask(withKey(post("/v1/leases", m{"namespace": "jobs", "ttl": "60s", "owner": "me"}), r.newKey()))["lease"].(string)
-	taken := ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "60s"}), key))
-	ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "60s"}), key)) // repeated
-	ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "61s"}), key)) // another request
+	lease := ask(withKey(post("/v1/leases", m{"namespace": "jobs", "ttl": "10m", "owner": "me"}), r.newKey()))["lease"].(string)
+	taken := ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "10m"}), key))
+	ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "10m"}), key)) // repeated
+	ask(withKey(post(acquirePath("jobs", "one"), m{"ttl": "11m"}), key)) // another request
 	ask(post(acquirePath("jobs", "one"), m{"wait": "10ms"}))
 	ask(post(acquirePath("jobs", "two"), m{"lease": lease}))
 	ask(post("/v1/multilock/acquire", m{"lease": lease, "locks": []m{{"namespace": "jobs", "lock": "a"}, {"namespace": "jobs", "lock": "b"}}}))
-	ask(post("/v1/leases/"+lease+"/keepalive", m{"ttl": "50s"}))
+	ask(post("/v1/leases/"+lease+"/keepalive", m{"ttl": "9m"}))
 	ask(post("/v1/leases/keepalive", m{"leases": []any{lease, taken["lease"], lease + "x", token}}))
 	for _, path := range []string{"/v1/leases/" + lease, "/v1/leases", "/v1/namespaces/jobs/locks", lockPath("jobs", "one"), "/v1/cluster"} {
 		ask(get(path))
@@ -221,7 +222,8 @@ func (r *secretRun) useLocks(n *proc.Node, token string) {
 	r.runCommand(true, environ, "run", "jobs/three", "--", proc.BuildBinary(r.t), "status", "jobs/three")
 	r.runCommand(false, append(environ, "LOCKD_ADDR="+proc.FreeAddress(r.t)), "keepalive")
 	r.runCommand(false, append(environ, "LOCKD_TOKEN="+token+"0"), "keepalive")
-	r.runCommand(false, append(environ, "LOCKD_ADDR=http://192.0.2.1:1"), "release")
+	// The client sends no token unencrypted to an address that is not loopback, even if it leads to this node.
+	r.runCommand(false, append(environ, "LOCKD_ADDR="+strings.Replace(n.URL, "127.0.0.1", "0.0.0.0", 1)), "release")
 	r.runCommand(true, environ, "release")
 	r.runCommand(false, environ, "release")
 	ask(post(releasePath("jobs", "one"), m{"lease": taken["lease"]}))
@@ -279,16 +281,16 @@ func TestNoSecretLeaves(t *testing.T) {
 	var waits sync.WaitGroup
 	defer waits.Wait()
 	for i, n := range r.Nodes[:2] {
-		q := post(acquirePath("jobs", "held"), m{"wait": "60s"})
+		q := post(acquirePath("jobs", "held"), m{"wait": "5m"})
 		q.IdempotencyKey = r.newKey()
 		waits.Go(func() { proc.SendAs(t.Context(), next, n.URL, q) }) // gets no answer
-		proc.Eventually(t, 20*time.Second, "the request waits", func() bool {
+		proc.Eventually(t, proc.Patience, "the request waits", func() bool {
 			return r.askAsAdmin(n, get(lockPath("jobs", "held"))).NumberField("queue_length") == int64(i+1)
 		})
 	}
 	for _, n := range r.Nodes[:2] {
 		n.Signal(syscall.SIGQUIT)
-		n.AwaitExit(20 * time.Second)
+		n.AwaitExit(proc.Patience)
 	}
 	output, err := os.ReadFile(log.Name())
 	if err != nil {

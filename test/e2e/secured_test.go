@@ -1,3 +1,5 @@
+//go:build slow || browser
+
 package e2e
 
 import (
@@ -49,7 +51,7 @@ func startSecuredCluster(t *testing.T, o proc.Options) *securedCluster {
 		n.Start()
 	}
 	for _, n := range s.Nodes {
-		n.AwaitReady(20 * time.Second)
+		n.AwaitReady(proc.Patience)
 	}
 	return s
 }
@@ -57,7 +59,7 @@ func startSecuredCluster(t *testing.T, o proc.Options) *securedCluster {
 // askAsAdmin sends a request until the answer is no error of the server.
 func (s *securedCluster) askAsAdmin(n *proc.Node, r lockclient.Request) (a proc.Response) {
 	s.t.Helper()
-	proc.Eventually(s.t, 20*time.Second, r.Method+" "+r.Path+" is answered", func() bool {
+	proc.Eventually(s.t, proc.Patience, r.Method+" "+r.Path+" is answered", func() bool {
 		a = proc.SendAs(context.Background(), s.adminToken, n.URL, r)
 		return a.StatusCode != 0 && a.StatusCode < 500
 	})

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -17,6 +16,7 @@ import (
 // TestReadmeSecurityCommands runs the commands in docs/security.md: they make certificates,
 // start a node with them, and ask it.
 func TestReadmeSecurityCommands(t *testing.T) {
+	t.Parallel()
 	var blocks []string
 	for _, block := range strings.Split(readDocument(t, "docs/security.md"), "```sh\n")[1:] {
 		block, _, _ = strings.Cut(block, "```")
@@ -49,7 +49,7 @@ func TestReadmeSecurityCommands(t *testing.T) {
 	})
 	var output []byte
 	var err error
-	proc.Eventually(t, 60*time.Second, "the node is ready", func() bool {
+	proc.Eventually(t, proc.Patience, "the node is ready", func() bool {
 		client := exec.Command("bash", "-e", "-c", strings.ReplaceAll(commands, "127.0.0.1:8080", listen))
 		client.Dir, client.Env = dir, environ[:len(environ)-2]
 		output, err = client.CombinedOutput() // fails until the node is ready
@@ -64,6 +64,7 @@ func TestReadmeSecurityCommands(t *testing.T) {
 
 // TestReadmeSecuredCluster starts two nodes with the commands in docs/security.md.
 func TestReadmeSecuredCluster(t *testing.T) {
+	t.Parallel()
 	var commands []string
 	for line := range strings.Lines(readDocument(t, "docs/security.md")) {
 		if command, ok := strings.CutPrefix(line, "n1$ "); ok {
@@ -101,13 +102,13 @@ func TestReadmeSecuredCluster(t *testing.T) {
 	}
 	serve(dir, strings.NewReplacer(":8080", rest, "10.0.0.1:7080", peer).Replace(commands[0]))
 	var invitation []byte
-	proc.Eventually(t, 30*time.Second, "n1 makes an invitation", func() (ok bool) {
+	proc.Eventually(t, proc.Patience, "n1 makes an invitation", func() (ok bool) {
 		var err error
 		invitation, err = command(dir, commands[1]).Output()
 		return err == nil
 	})
 	serve(t.TempDir(), strings.NewReplacer(":8080", restOfSecond, "ADDRESS:7080", peerOfSecond).Replace(string(invitation)))
-	proc.Eventually(t, 30*time.Second, "n2 is a member", func() bool {
+	proc.Eventually(t, proc.Patience, "n2 is a member", func() bool {
 		output, err := command(dir, "lockd cluster status").Output()
 		return err == nil && bytes.Contains(output, []byte("n2    yes  active"))
 	})

@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build slow
 
 package e2e
 
@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,6 +29,7 @@ import (
 // A cluster gets certificates of a new authority in three steps, and no request fails or
 // has to be repeated. Afterwards a leader dies, and a node joins.
 func TestClusterWithCertificates(t *testing.T) {
+	parallelUnlessTimed(t)
 	names := []string{"n1", "n2", "n3", "n4"}
 	certs := &certifiedNodes{t: t, dir: t.TempDir()}
 	old, next := testca.New(t), testca.New(t)
@@ -50,12 +52,12 @@ func TestClusterWithCertificates(t *testing.T) {
 	leader := c.AwaitLeader(c.Nodes[0].URL, "elastic-0")
 	e.serve(c.OtherNodes(leader)...)
 	leader.Kill()
-	proc.Eventually(t, 10*time.Second, "another leader", func() bool {
+	proc.Eventually(t, proc.Patience, "another leader", func() bool {
 		name := proc.LeaderOfNamespace(c.OtherNodes(leader)[0].URL, "elastic-0")
 		return name != "" && name != leader.Name
 	})
 	leader.Start()
-	leader.AwaitReady(20 * time.Second)
+	leader.AwaitReady(proc.Patience)
 	n4 := c.JoinNewNode()
 	e.serve(c.Nodes...)
 	e.awaitJoined(n4.Name)
@@ -66,6 +68,7 @@ func TestClusterWithCertificates(t *testing.T) {
 // New certificates are used under load, and no request fails. Files that do not fit are
 // logged, and change nothing.
 func TestTLSCertificatesAreReplacedUnderLoad(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := startTLSCluster(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -76,14 +79,14 @@ func TestTLSCertificatesAreReplacedUnderLoad(t *testing.T) {
 	}
 	c.authority.IssueFiles(filepath.Join(t.TempDir(), "other.pem"), c.keyFile, testca.Request{}) // the key of another certificate
 	for _, n := range c.Nodes {
-		proc.Eventually(t, certificateWait, n.Name+" has logged the wrong key", func() bool { return len(n.OutputLines("keeps the old certificate")) > 0 })
+		proc.Eventually(t, proc.Patience, n.Name+" has logged the wrong key", func() bool { return len(n.OutputLines("keeps the old certificate")) > 0 })
 		if name := c.servedName(n); name != "first" {
 			t.Errorf("%s serves the certificate %s", n.Name, name)
 		}
 	}
 	c.issue("second", 2*time.Hour)
 	for _, n := range c.Nodes {
-		proc.Eventually(t, certificateWait, n.Name+" serves the new certificate", func() bool { return c.servedName(n) == "second" })
+		proc.Eventually(t, proc.Patience, n.Name+" serves the new certificate", func() bool { return c.servedName(n) == "second" })
 		if left := c.secondsToExpiry(n); left < 3600 || left > 7200 {
 			t.Errorf("%s: the certificate expires in %v s", n.Name, left)
 		}
@@ -99,6 +102,7 @@ func TestTLSCertificatesAreReplacedUnderLoad(t *testing.T) {
 // A node whose certificate has expired says so in its metrics, and gets a new one without
 // a restart.
 func TestTLSCertificateHasExpired(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := startTLSCluster(t)
 	n := c.Nodes[0]
 	n.Kill()
@@ -109,18 +113,19 @@ func TestTLSCertificateHasExpired(t *testing.T) {
 		t.Errorf("the certificate expires in %v s", left)
 	}
 	c.issue("new", time.Hour)
-	proc.Eventually(t, certificateWait, "the new certificate is served", func() bool { return c.servedName(n) == "new" })
+	proc.Eventually(t, proc.Patience, "the new certificate is served", func() bool { return c.servedName(n) == "new" })
 }
 
 // The lease key is replaced while clients hold locks for longer than the grace of the old
 // one, and others take and release locks. Nobody loses a lock. Afterwards, no node accepts an
 // old secret.
 func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	lockd := proc.BuildBinary(t)
 	newLocker := func(i int) *lockclient.Client {
 		locker := lockclient.New(c.Nodes[i%3].URL, c.Nodes[(i+1)%3].URL)
-		locker.TTL = 3 * time.Second
+		locker.TTL = shortTTL
 		return locker
 	}
 	var held []*lockclient.Lock
@@ -135,7 +140,7 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 		}
 		held = append(held, l)
 	}
-	run := exec.Command(lockd, "run", "--ttl", "3s", "jobs/run", "--", "cat")
+	run := exec.Command(lockd, "run", "--ttl", shortTTL.String(), "jobs/run", "--", "cat")
 	run.Env = append(os.Environ(), "LOCKD_ADDR="+strings.Join(c.NodeURLs(), ","))
 	endOfRun, err := run.StdinPipe()
 	if err != nil {
@@ -146,7 +151,7 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 	}
 	defer startLocking(t, newLocker)()
 
-	old := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"ttl": "10s"}).RequireStatus(t, 201).StringField("lease")
+	old := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"ttl": "10m"}).RequireStatus(t, 201).StringField("lease")
 	keepalive := func(n *proc.Node, secret string) proc.Response {
 		return proc.PostJSON(n.URL, "/v1/leases/"+secret+"/keepalive", nil)
 	}
@@ -154,10 +159,10 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 		output, err := exec.Command(lockd, "access", "rotate-lease-key", "--grace", grace, "--data-dir", c.Nodes[1].DataDir).CombinedOutput()
 		return string(output), err
 	}
-	if output, err := rotate("11s"); err != nil || output != "the new lease key is known to n1, n2, n3; the old one is accepted for 11s\n" {
+	began := time.Now() // a new leader of the system group measures the grace in full
+	if output, err := rotate("15s"); err != nil || output != "the new lease key is known to n1, n2, n3; the old one is accepted for 15s\n" {
 		t.Fatalf("%v: %s", err, output)
 	}
-	began := time.Now() // a new leader of the system group measures the grace in full
 	replaced := keepalive(c.Nodes[2], old).RequireStatus(t, 200).StringField("lease")
 	if replaced == "" || replaced == old {
 		t.Fatalf("the new secret is %q", replaced)
@@ -170,11 +175,11 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 		}
 		return keepalive(c.Nodes[0], old).StatusCode == 404
 	})
-	if lasted := time.Since(began); lasted < 10*time.Second {
+	if lasted := time.Since(began); lasted < 14*time.Second {
 		t.Errorf("the old key was accepted for %v", lasted)
 	}
 	for _, n := range c.Nodes {
-		proc.Eventually(t, 5*time.Second, "the end of the old key at "+n.Name, func() bool {
+		proc.Eventually(t, proc.Patience, "the end of the old key at "+n.Name, func() bool {
 			return keepalive(n, old).StatusCode == 404
 		})
 	}
@@ -195,7 +200,8 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 // lists accepts a request of the token, and no waiting request gets a lock. The leases of the
 // token end with their TTL, and not before.
 func TestRevocationUnderLoad(t *testing.T) {
-	const ttl, leases, waiters = 4 * time.Second, 6, 12
+	parallelUnlessTimed(t)
+	const ttl, leases, waiters = shortTTL, 6, 12
 	s := startSecuredCluster(t, proc.Options{})
 	token, id := s.newToken("ci", "lock:jobs")
 	l := &tokenLoad{securedCluster: s, token: token, accepted: make(map[string]time.Time), refused: make(map[string]int)}
@@ -215,10 +221,10 @@ func TestRevocationUnderLoad(t *testing.T) {
 		renewed := make(chan time.Time, 1)
 		clients.Go(func() { renewed <- l.renew(lease, ttl) })
 		successors.Go(func() {
-			a := proc.SendAs(ctx, s.adminToken, n.URL, post(acquirePath("jobs", lock), m{"wait": "60s"}))
+			a := proc.SendAs(ctx, s.adminToken, n.URL, post(acquirePath("jobs", lock), m{"wait": "5m"}))
 			ended := time.Now()
 			<-revoked
-			if last := <-renewed; a.StatusCode != 200 || ended.Before(last.Add(ttl)) || ended.After(revokedAt.Add(3*ttl)) {
+			if last := <-renewed; a.StatusCode != 200 || ended.Before(last.Add(ttl)) || ended.After(revokedAt.Add(promised(3*ttl))) {
 				t.Errorf("%s has another holder %s after the last renewal and %s after the revocation: %d %v", lock, ended.Sub(last), ended.Sub(revokedAt), a.StatusCode, a.Err)
 			}
 		})
@@ -228,15 +234,15 @@ func TestRevocationUnderLoad(t *testing.T) {
 		lock, n := fmt.Sprint("busy-", i), s.Nodes[i%len(s.Nodes)]
 		s.askAsAdmin(n, post(acquirePath("jobs", lock), m{"lease": blocker})).RequireStatus(t, 200)
 		waits.Go(func() {
-			if a := l.send(n, n.URL, post(acquirePath("jobs", lock), m{"wait": "60s"})); a.StatusCode != 401 {
+			if a := l.send(n, n.URL, post(acquirePath("jobs", lock), m{"wait": "5m"})); a.StatusCode != 401 {
 				t.Errorf("a request that waited for %s is answered with %d %v %v", lock, a.StatusCode, a.Body, a.Err)
 			}
 		})
-		proc.Eventually(t, 10*time.Second, "the request waits", func() bool {
+		proc.Eventually(t, proc.Patience, "the request waits", func() bool {
 			return s.askAsAdmin(n, get(lockPath("jobs", lock))).NumberField("queue_length") == 1
 		})
 	}
-	proc.Eventually(t, 20*time.Second, "all nodes accept the token", func() bool { accepting, _ := l.counts(); return accepting == len(s.Nodes) })
+	proc.Eventually(t, proc.Patience, "all nodes accept the token", func() bool { accepting, _ := l.counts(); return accepting == len(s.Nodes) })
 
 	answer := proc.SendAs(ctx, s.adminToken, s.Nodes[1].URL, lockclient.Request{Method: "DELETE", Path: "/v1/access/tokens/" + id}).RequireStatus(t, 200)
 	revokedAt = time.Now()
@@ -246,7 +252,7 @@ func TestRevocationUnderLoad(t *testing.T) {
 	if len(listed) != len(s.Nodes) {
 		t.Errorf("the token is refused by %v only", listed)
 	}
-	proc.Eventually(t, 20*time.Second, "all nodes refuse the token", func() bool { _, refusing := l.counts(); return refusing == len(s.Nodes) })
+	proc.Eventually(t, proc.Patience, "all nodes refuse the token", func() bool { _, refusing := l.counts(); return refusing == len(s.Nodes) })
 	waits.Wait()
 	successors.Wait()
 	stop()
@@ -261,6 +267,7 @@ func TestRevocationUnderLoad(t *testing.T) {
 // Nodes with certificates refuse every process that has none of the node that it claims to
 // be. They store nothing of it, do not dial it, and go on.
 func TestIntruderIsRefused(t *testing.T) {
+	parallelUnlessTimed(t)
 	const ours, others = "spiffe://test/lockd/*", "spiffe://test/web/*"
 	certs := &certifiedNodes{t: t, dir: t.TempDir()}
 	ca, foreign := testca.New(t), testca.New(t)
@@ -313,23 +320,24 @@ func TestIntruderIsRefused(t *testing.T) {
 		t.Errorf("the cluster had %d nodes and has %d: %v", a, b, after.Body)
 	}
 	for _, n := range c.Nodes {
-		proc.PostJSON(n.URL, acquirePath("jobs", n.Name), m{"ttl": "60s"}).RequireStatus(t, 200)
+		proc.PostJSON(n.URL, acquirePath("jobs", n.Name), m{"ttl": "10m"}).RequireStatus(t, 200)
 	}
 
 	newElastic(t, c, 0).change("DELETE", "/v1/cluster/nodes/n3?force=true", nil)
-	if code := c.Nodes[2].AwaitExit(15 * time.Second); code != 0 {
+	if code := c.Nodes[2].AwaitExit(proc.Patience); code != 0 {
 		t.Errorf("the removed node exited with %d", code)
 	}
 	for _, id := range []uint64{3, 9} {
 		newIntruder(t, victim, cluster, "n3", id, n3).mustNotConnect()
 	}
 	c.ReplaceRemovedNode(c.Nodes[2]) // which may join again under its old name
-	proc.PostJSON(c.Nodes[2].URL, acquirePath("jobs", "after"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	proc.PostJSON(c.Nodes[2].URL, acquirePath("jobs", "after"), m{"ttl": "10m"}).RequireStatus(t, 200)
 }
 
 // In a cluster with its own authority, a process that was not invited can do nothing. A removed
 // node cannot either, also after another one has got its name.
 func TestIntruderInClusterWithAuthority(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := startInvitedCluster(t)
 	victim := c.Nodes[0]
 	authority := c.readAuthority(victim)
@@ -372,10 +380,10 @@ func TestIntruderInClusterWithAuthority(t *testing.T) {
 	}
 
 	c.ask("DELETE", "/v1/cluster/nodes/n3?force=true", nil).RequireStatus(t, 202)
-	if code := n3.AwaitExit(20 * time.Second); code != 0 {
+	if code := n3.AwaitExit(proc.Patience); code != 0 {
 		t.Errorf("the removed node exited with %d", code)
 	}
-	proc.Eventually(t, 20*time.Second, "the cluster has forgotten n3", func() bool { return c.nodeNames() == "n1 n2" })
+	proc.Eventually(t, proc.Patience, "the cluster has forgotten n3", func() bool { return c.nodeNames() == "n1 n2" })
 	attack("a removed node", "n3", 3, third)
 	c.join("n3")
 	attack("a removed node, whose name another one has", "n3", 3, third)
@@ -384,7 +392,7 @@ func TestIntruderInClusterWithAuthority(t *testing.T) {
 	// With the key of the authority, which each node has, a removed one could claim to be new.
 	c.ask("POST", "/v1/access/rotate-authority", m{}).RequireStatus(t, 200)
 	old := string(pki.EncodeCertificates(authority.Certificate))
-	proc.Eventually(t, 20*time.Second, "the old authority is not trusted any more", func() bool {
+	proc.Eventually(t, proc.Patience, "the old authority is not trusted any more", func() bool {
 		trusted := c.ask("GET", "/v1/access", nil).StringField("authorities")
 		return trusted != "" && !strings.Contains(trusted, old)
 	})
@@ -395,7 +403,7 @@ func TestIntruderInClusterWithAuthority(t *testing.T) {
 	}
 	c.mustServe(victim)
 	victim.Signal(syscall.SIGTERM) // the audit log gets the refusals once a minute, and at the end
-	if code := victim.AwaitExit(20 * time.Second); code != 0 {
+	if code := victim.AwaitExit(proc.Patience); code != 0 {
 		t.Errorf("the node exited with %d", code)
 	}
 	if refused := countConnectRefusals(t, c.auditLog("n1")); refused < attempts {
@@ -415,13 +423,14 @@ func TestIntruderInClusterWithAuthority(t *testing.T) {
 // no lock has two holders, tokens grow, held locks stay held, and waiting requests are
 // granted in the end.
 func TestClusterChangesWhileItServes(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	e := newElastic(t, c, 48)
 
 	holder, held := e.hold(8)
 	waiting := make(chan asked, 1)
 	go func() {
-		waiting <- e.ask(lockPath("held-0", "x")+"/acquire", m{"ttl": "60s", "wait": "5m"})
+		waiting <- e.ask(lockPath("held-0", "x")+"/acquire", m{"ttl": "10m", "wait": "5m"})
 	}()
 
 	stop := e.start(12)
@@ -435,11 +444,11 @@ func TestClusterChangesWhileItServes(t *testing.T) {
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	e.serve(n2, n3, n4)
 	e.change("DELETE", "/v1/cluster/nodes/n1", nil)
-	if code := n1.AwaitExit(15 * time.Second); code != 0 {
+	if code := n1.AwaitExit(proc.Patience); code != 0 {
 		t.Errorf("the removed node exited with %d", code)
 	}
 	n1.Start()
-	if code := n1.AwaitExit(15 * time.Second); code == 0 || len(n1.OutputLines("was removed from the cluster: to be part of it again")) == 0 {
+	if code := n1.AwaitExit(proc.Patience); code == 0 || len(n1.OutputLines("was removed from the cluster: to be part of it again")) == 0 {
 		t.Errorf("a restarted removed node exits with %d", code)
 	}
 	e.serve(n3, n4)
@@ -458,7 +467,7 @@ func TestClusterChangesWhileItServes(t *testing.T) {
 		if a.RequireStatus(t, 200).NumberField("token") <= held["held-0"] {
 			t.Errorf("the waiter got token %d after %d", a.NumberField("token"), held["held-0"])
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(proc.Patience):
 		t.Errorf("the request that waited through all changes was not granted: %v", proc.GetJSON(n5.URL, lockPath("held-0", "x")).Body)
 	}
 	e.mustBeSettled([]string{"n3", "n4", "n5"})
@@ -469,16 +478,17 @@ func TestClusterChangesWhileItServes(t *testing.T) {
 // and that node is down. The restored node must exit with an explanation before it can
 // grant the same lock again.
 func TestNodeWithARevertedDiskIsRefused(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-	proc.PostJSON(n2.URL, acquirePath("jobs", "before"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	proc.PostJSON(n2.URL, acquirePath("jobs", "before"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	n2.Kill()
 	copied := copyDir(t, n2.DataDir)
 	n2.Start()
-	n2.AwaitReady(10 * time.Second)
-	proc.Eventually(t, 10*time.Second, "n3 has recorded later commits", func() bool { return heard(t, n3, 2) > acknowledged(t, copied) })
+	n2.AwaitReady(proc.Patience)
+	proc.Eventually(t, proc.Patience, "n3 has recorded later commits", func() bool { return heard(t, n3, 2) > acknowledged(t, copied) })
 	n3.Kill()
-	held := retry(t, 10*time.Second, func() proc.Response { return proc.PostJSON(n2.URL, acquirePath("jobs", "one"), m{"ttl": "60s"}) })
+	held := retry(t, func() proc.Response { return proc.PostJSON(n2.URL, acquirePath("jobs", "one"), m{"ttl": "10m"}) })
 	n1.Kill()
 	n2.Kill()
 
@@ -491,7 +501,7 @@ func TestNodeWithARevertedDiskIsRefused(t *testing.T) {
 	n3.Start()
 	n2.Start()
 	for range 2 { // as a supervisor would do
-		if code := n2.AwaitExit(15 * time.Second); code <= 0 {
+		if code := n2.AwaitExit(proc.Patience); code <= 0 {
 			t.Errorf("exit code %d", code)
 		}
 		n2.Start()
@@ -500,16 +510,70 @@ func TestNodeWithARevertedDiskIsRefused(t *testing.T) {
 		t.Errorf("the log does not give the reason: %s", n2.OutputTail())
 	}
 	n1.Start()
-	n1.AwaitReady(15 * time.Second)
-	n3.AwaitReady(15 * time.Second)
+	n1.AwaitReady(proc.Patience)
+	n3.AwaitReady(proc.Patience)
 	for _, n := range []*proc.Node{n1, n3} {
-		a := retry(t, 10*time.Second, func() proc.Response { return proc.GetJSON(n.URL, lockPath("jobs", "one")) })
+		a := retry(t, func() proc.Response { return proc.GetJSON(n.URL, lockPath("jobs", "one")) })
 		if h := holders(a); len(h) != 1 || h[0] != held.NumberField("token") {
 			t.Errorf("%s: the lock is held by %v, not by %d", n.Name, h, held.NumberField("token"))
 		}
 	}
-	next := retry(t, 10*time.Second, func() proc.Response { return proc.PostJSON(n3.URL, acquirePath("jobs", "next"), m{"ttl": "60s"}) })
+	next := retry(t, func() proc.Response { return proc.PostJSON(n3.URL, acquirePath("jobs", "next"), m{"ttl": "10m"}) })
 	if next.NumberField("token") <= held.NumberField("token") {
 		t.Errorf("token %d after %d", next.NumberField("token"), held.NumberField("token"))
+	}
+}
+
+// The pause is much longer than the election timeout.
+func TestChaosLeaderPausedForTenSeconds(t *testing.T) {
+	parallelUnlessTimed(t)
+	pausedLeader(t, 10*time.Second)
+}
+
+// Acknowledged grants must survive kill -9 of leaders under load (S4).
+func TestKilledLeadersUnderLoad(t *testing.T) {
+	parallelUnlessTimed(t)
+	c := proc.StartCluster(t, proc.Options{})
+	l := startLoad(t, c, 8)
+	for i := range 3 {
+		l.awaitProgress(100)
+		n := c.AwaitLeader(c.Nodes[i].URL, fmt.Sprint("load-", i))
+		n.Kill()
+		l.awaitProgress(100)
+		n.Start()
+		n.AwaitReady(proc.Patience)
+	}
+	l.stop(c.Nodes[0].URL)
+}
+
+// A node restarts with another peer address. The other nodes must learn the address from
+// it, and form a quorum with it.
+func TestNodeRestartsAtAnotherAddress(t *testing.T) {
+	parallelUnlessTimed(t)
+	c := proc.StartCluster(t, proc.Options{})
+	held := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "nightly"), m{"ttl": "10m"}).RequireStatus(t, 200)
+	moved := c.Nodes[2]
+	moved.Kill()
+	addr := proc.FreeAddress(t)
+	old := moved.Args[slices.Index(moved.Args, "--peer-listen")+1]
+	for i, arg := range moved.Args {
+		moved.Args[i] = strings.ReplaceAll(arg, old, addr)
+	}
+	moved.Start()
+	moved.AwaitReady(proc.Patience)
+	c.Nodes[0].Kill()
+	a := retry(t, func() proc.Response { return proc.GetJSON(c.Nodes[1].URL, lockPath("jobs", "nightly")) })
+	if h := holders(a); len(h) != 1 || h[0] != held.NumberField("token") {
+		t.Errorf("the lock is %v", a.Body)
+	}
+}
+
+// awaitExpiry waits until all nodes use certificates that expire after more than a time.
+func (c *certifiedNodes) awaitExpiry(nodes []*proc.Node, after time.Duration) {
+	c.t.Helper()
+	for _, n := range nodes {
+		proc.Eventually(c.t, proc.Patience, n.Name+" uses its new certificate", func() bool {
+			return metric(c.t, n.URL, `lockd_tls_certificate_expires_seconds{use="peer"}`) > float64(time.Now().Add(after).Unix())
+		})
 	}
 }

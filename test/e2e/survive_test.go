@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 type m = map[string]any
@@ -32,12 +32,13 @@ func holders(a proc.Response) (tokens []int64) {
 }
 
 func TestOneNodeKeepsALockThroughKill(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{NodeCount: 1})
 	n := c.Nodes[0]
-	got := proc.PostJSON(n.URL, acquirePath("jobs", "nightly"), m{"ttl": "60s", "owner": "me"}).RequireStatus(t, 200)
+	got := proc.PostJSON(n.URL, acquirePath("jobs", "nightly"), m{"ttl": "10m", "owner": "me"}).RequireStatus(t, 200)
 	n.Kill()
 	n.Start()
-	n.AwaitReady(10 * time.Second)
+	n.AwaitReady(proc.Patience)
 	now := proc.GetJSON(n.URL, lockPath("jobs", "nightly")).RequireStatus(t, 200)
 	if h := holders(now); len(h) != 1 || h[0] != got.NumberField("token") {
 		t.Fatalf("after the restart the lock is %v, token was %d", now.Body, got.NumberField("token"))
@@ -53,26 +54,27 @@ func TestOneNodeKeepsALockThroughKill(t *testing.T) {
 // Acquire, release, keepalive and expiry must work through every node of three, while
 // each node is killed in turn.
 func TestThreeNodesWhileAnyOneDies(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
-	keep := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "5s"}).RequireStatus(t, 201)
+	keep := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "10m"}).RequireStatus(t, 201)
 	held := proc.PostJSON(c.Nodes[1].URL, acquirePath("jobs", "nightly"), m{"lease": keep.StringField("lease")}).RequireStatus(t, 200)
 	for _, dead := range c.Nodes {
 		alive := c.OtherNodes(dead)
 		dead.Kill()
-		retry(t, 5*time.Second, func() proc.Response {
+		retry(t, func() proc.Response {
 			return proc.PostJSON(alive[0].URL, "/v1/leases/"+keep.StringField("lease")+"/keepalive", nil)
 		})
-		a := retry(t, 5*time.Second, func() proc.Response { return proc.GetJSON(alive[1].URL, lockPath("jobs", "nightly")) })
+		a := retry(t, func() proc.Response { return proc.GetJSON(alive[1].URL, lockPath("jobs", "nightly")) })
 		if h := holders(a); len(h) != 1 || h[0] != held.NumberField("token") {
 			t.Fatalf("while %s was dead: %v", dead.Name, a.Body)
 		}
 		dead.Start()
-		dead.AwaitReady(10 * time.Second)
+		dead.AwaitReady(proc.Patience)
 	}
-	short := proc.PostJSON(c.Nodes[2].URL, acquirePath("jobs", "short"), m{"ttl": "1s"}).RequireStatus(t, 200)
 	began := time.Now()
-	next := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "short"), m{"wait": "10s"}).RequireStatus(t, 200)
-	if waited := time.Since(began); waited < 800*time.Millisecond || waited > 3*time.Second {
+	short := proc.PostJSON(c.Nodes[2].URL, acquirePath("jobs", "short"), m{"ttl": "1s"}).RequireStatus(t, 200)
+	next := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "short"), m{"wait": "1m"}).RequireStatus(t, 200)
+	if waited := time.Since(began); waited < time.Second || waited > promised(3*time.Second) {
 		t.Errorf("a lease of 1s ended after %s", waited)
 	}
 	if next.NumberField("token") <= short.NumberField("token") {
@@ -81,10 +83,10 @@ func TestThreeNodesWhileAnyOneDies(t *testing.T) {
 }
 
 // retry repeats a request until the response is not an error of the server.
-func retry(t *testing.T, limit time.Duration, request func() proc.Response) proc.Response {
+func retry(t *testing.T, request func() proc.Response) proc.Response {
 	t.Helper()
 	var a proc.Response
-	proc.Eventually(t, limit, "an answer that is not 5xx", func() bool {
+	proc.Eventually(t, proc.Patience, "an answer that is not 5xx", func() bool {
 		a = request()
 		return a.Err == nil && a.StatusCode < 500
 	})
@@ -111,6 +113,7 @@ func startLoad(t *testing.T, c *proc.Cluster, clients int) *load {
 	for i := range clients {
 		l.wg.Go(func() { l.run(ctx, c.NodeURLs(), i) })
 	}
+	t.Cleanup(func() { cancel(); l.wg.Wait() })
 	return l
 }
 
@@ -119,15 +122,16 @@ func (l *load) run(ctx context.Context, urls []string, client int) {
 	next := client // index of the next node
 	request := func(path string, body m) proc.Response {
 		next++
+		throttle(25 * time.Millisecond)
 		return proc.SendRequest(ctx, "POST", urls[next%len(urls)], path, body, "")
 	}
 	for i := 0; ctx.Err() == nil; i++ {
-		keep := i%10 == 9
+		keep := i%5 == 4
 		name := fmt.Sprint("lock-", i%20)
 		if keep {
 			name = fmt.Sprint("keep-", i)
 		}
-		a := request(acquirePath(ns, name), m{"ttl": "60s"})
+		a := request(acquirePath(ns, name), m{"ttl": "10m"})
 		l.count(a)
 		if a.StatusCode != 200 {
 			continue
@@ -181,7 +185,7 @@ func (l *load) stop(url string) {
 	}
 	for lock, token := range l.held {
 		ns, name, _ := strings.Cut(lock, "/")
-		a := retry(l.t, 5*time.Second, func() proc.Response { return proc.GetJSON(url, lockPath(ns, name)) })
+		a := retry(l.t, func() proc.Response { return proc.GetJSON(url, lockPath(ns, name)) })
 		if h := holders(a); len(h) != 1 || h[0] != token {
 			l.t.Errorf("S4: %s was granted with token %d and is %v", lock, token, a.Body)
 		}
@@ -199,32 +203,16 @@ func (l *load) grantsSoFar() int {
 func (l *load) awaitProgress(more int) {
 	l.t.Helper()
 	from := l.grantsSoFar()
-	proc.Eventually(l.t, 20*time.Second, fmt.Sprint(more, " more grants"), func() bool { return l.grantsSoFar() >= from+more })
-}
-
-// Acknowledged grants must survive kill -9 of leaders under load (S4).
-func TestKilledLeadersUnderLoad(t *testing.T) {
-	t.Parallel()
-	c := proc.StartCluster(t, proc.Options{})
-	l := startLoad(t, c, 8)
-	for i := range 3 {
-		l.awaitProgress(100)
-		n := c.AwaitLeader(c.Nodes[i].URL, fmt.Sprint("load-", i))
-		n.Kill()
-		l.awaitProgress(100)
-		n.Start()
-		n.AwaitReady(10 * time.Second)
-	}
-	l.stop(c.Nodes[0].URL)
+	proc.Eventually(l.t, proc.Patience, fmt.Sprint(more, " more grants"), func() bool { return l.grantsSoFar() >= from+more })
 }
 
 // Acknowledged grants must survive kill -9 of all nodes at once under load (S4).
 func TestAllKilledAtOnceUnderLoad(t *testing.T) {
-	t.Parallel()
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	l := startLoad(t, c, 8)
 	for range 2 {
-		l.awaitProgress(150)
+		l.awaitProgress(soak.Size(50, 150))
 		for _, n := range c.Nodes {
 			n.Signal(syscall.SIGKILL)
 		}
@@ -235,39 +223,17 @@ func TestAllKilledAtOnceUnderLoad(t *testing.T) {
 			n.Start()
 		}
 		for _, n := range c.Nodes {
-			n.AwaitReady(15 * time.Second)
+			n.AwaitReady(proc.Patience)
 		}
 	}
 	l.awaitProgress(50)
 	l.stop(c.Nodes[1].URL)
 }
 
-// A node restarts with another peer address. The other nodes must learn the address from
-// it, and form a quorum with it.
-func TestNodeRestartsAtAnotherAddress(t *testing.T) {
-	t.Parallel()
-	c := proc.StartCluster(t, proc.Options{})
-	held := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "nightly"), m{"ttl": "60s"}).RequireStatus(t, 200)
-	moved := c.Nodes[2]
-	moved.Kill()
-	addr := proc.FreeAddress(t)
-	old := moved.Args[slices.Index(moved.Args, "--peer-listen")+1]
-	for i, arg := range moved.Args {
-		moved.Args[i] = strings.ReplaceAll(arg, old, addr)
-	}
-	moved.Start()
-	moved.AwaitReady(15 * time.Second)
-	c.Nodes[0].Kill()
-	a := retry(t, 10*time.Second, func() proc.Response { return proc.GetJSON(c.Nodes[1].URL, lockPath("jobs", "nightly")) })
-	if h := holders(a); len(h) != 1 || h[0] != held.NumberField("token") {
-		t.Errorf("the lock is %v", a.Body)
-	}
-}
-
 // A leader that is paused for a long time is replaced. When it continues, it must not
 // grant a lock that the new leader has granted (S1).
 func TestPausedLeaderNeverMakesASecondHolder(t *testing.T) {
-	t.Parallel()
+	parallelUnlessTimed(t)
 	pausedLeader(t, 0)
 }
 
@@ -281,11 +247,11 @@ func pausedLeader(t *testing.T, least time.Duration) {
 	leader.Pause()
 	over := time.After(least)
 	late := make(chan proc.Response, 2)
-	go func() { late <- proc.PostJSON(leader.URL, acquirePath("jobs", "one"), m{"ttl": "60s"}) }()
+	go func() { late <- proc.PostJSON(leader.URL, acquirePath("jobs", "one"), m{"ttl": "10m"}) }()
 	go func() { late <- proc.PostJSON(leader.URL, "/v1/leases/"+first.StringField("lease")+"/keepalive", nil) }()
 	var second proc.Response
-	proc.Eventually(t, 10*time.Second, "the lock is granted by another leader", func() bool {
-		second = proc.PostJSON(other.URL, acquirePath("jobs", "one"), m{"ttl": "60s", "wait": "5s"})
+	proc.Eventually(t, proc.Patience, "the lock is granted by another leader", func() bool {
+		second = proc.PostJSON(other.URL, acquirePath("jobs", "one"), m{"ttl": "10m", "wait": "5s"})
 		return second.StatusCode == 200
 	})
 	if proc.LeaderOfNamespace(other.URL, "jobs") == leader.Name {
@@ -301,7 +267,7 @@ func pausedLeader(t *testing.T, least time.Duration) {
 			t.Errorf("a request that waited in the paused leader got %v", a.Body)
 		}
 	}
-	view := retry(t, 5*time.Second, func() proc.Response { return proc.GetJSON(leader.URL, lockPath("jobs", "one")) })
+	view := retry(t, func() proc.Response { return proc.GetJSON(leader.URL, lockPath("jobs", "one")) })
 	if h := holders(view); len(h) != 1 || h[0] != second.NumberField("token") {
 		t.Errorf("the lock is held by %v, not by the second grant %d", h, second.NumberField("token"))
 	}

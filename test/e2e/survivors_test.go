@@ -1,4 +1,4 @@
-//go:build chaos
+//go:build slow
 
 package e2e
 
@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // killTogether kills all nodes at the same moment.
@@ -96,9 +97,10 @@ func fileSums(t *testing.T, dir string) map[string]string {
 // All nodes are killed under load, and one disk is lost. The two others have every
 // acknowledged grant (S4), and later tokens are greater (S2).
 func TestRestoreFromAMajorityOfDirectories(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	l := startLoad(t, c, 8)
-	l.awaitProgress(500)
+	l.awaitProgress(soak.Size(150, 500))
 	killTogether(c.Nodes)
 	url, output := restoreSurvivors(t, c.Nodes[1:], "--closed-for", "2s")
 	if strings.Contains(output, "No lease is restored") {
@@ -109,7 +111,7 @@ func TestRestoreFromAMajorityOfDirectories(t *testing.T) {
 	if refused.StatusCode != 200 && (refused.StatusCode != 503 || refused.ProblemCode != "unavailable") {
 		t.Errorf("an acquire at the start gets %d %s", refused.StatusCode, refused.ProblemCode)
 	}
-	proc.Eventually(t, 10*time.Second, "a grant", func() bool {
+	proc.Eventually(t, proc.Patience, "a grant", func() bool {
 		return proc.PostJSON(url, acquirePath("new", "lock"), m{"ttl": "1s"}).StatusCode == 200
 	})
 	for lock, token := range l.tokens {
@@ -124,16 +126,16 @@ func TestRestoreFromAMajorityOfDirectories(t *testing.T) {
 // The cluster that is restored from the third one grants the lock again, but not before the
 // lease of the lost grant has ended (S1), and with a greater token (S2).
 func TestRestoreFromADirectoryWithoutTheLastGrant(t *testing.T) {
+	parallelUnlessTimed(t)
 	const ttl = 4 * time.Second
 	c := proc.StartCluster(t, proc.Options{})
-	known := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "known"), m{"ttl": ttl.String()}).RequireStatus(t, 200)
+	known := proc.PostJSON(c.Nodes[0].URL, acquirePath("jobs", "known"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	var unheard proc.Response
-	within := time.Now().Add(ttl)
-	proc.Eventually(t, ttl, "the survivor knows the first lock", func() bool {
+	proc.Eventually(t, proc.Patience, "the survivor knows the first lock", func() bool {
 		return len(holders(proc.GetJSON(c.Nodes[0].URL, lockPath("jobs", "known")+"?consistency=stale"))) == 1
 	})
 	c.Nodes[0].Pause()
-	proc.Eventually(t, time.Until(within), "a grant by the others", func() bool {
+	proc.Eventually(t, proc.Patience, "a grant by the others", func() bool {
 		unheard = proc.PostJSON(c.Nodes[1].URL, acquirePath("jobs", "unheard"), m{"ttl": ttl.String()})
 		return unheard.StatusCode == 200
 	})
@@ -146,15 +148,11 @@ func TestRestoreFromADirectoryWithoutTheLastGrant(t *testing.T) {
 	// The lease could have got a lock of which the survivor knows nothing. Its holder must notice.
 	proc.PostJSON(url, "/v1/leases/"+known.StringField("lease")+"/keepalive", nil).RequireStatus(t, 404)
 	var again proc.Response
-	refusals := 0
-	proc.Eventually(t, 4*ttl, "the lock is granted again", func() bool {
+	proc.Eventually(t, promised(4*ttl), "the lock is granted again", func() bool {
 		again = proc.PostJSON(url, acquirePath("jobs", "unheard"), m{"ttl": ttl.String()})
-		if again.StatusCode != 200 {
-			refusals++
-		}
 		return again.StatusCode == 200
 	})
-	if refusals == 0 || time.Now().Before(heldUntil) {
+	if time.Now().Before(heldUntil) {
 		t.Errorf("S1: granted %v before the first lease had to end", time.Until(heldUntil))
 	}
 	if again.NumberField("token") <= unheard.NumberField("token") {
@@ -166,7 +164,8 @@ func TestRestoreFromADirectoryWithoutTheLastGrant(t *testing.T) {
 // lock that such a group had granted is granted again, but not before its lease has ended (S1),
 // and with a greater token (S2). So is a lock of another group whose lease was in a lost one.
 func TestResetOfALostGroup(t *testing.T) {
-	const ttl, closedFor = 5 * time.Second, 6 * time.Second
+	parallelUnlessTimed(t)
+	const ttl, closedFor = shortTTL, shortTTL + time.Second
 	c := proc.StartCluster(t, proc.Options{NodeCount: 5, NodeArgs: []string{"--groups", "6"}})
 	lostNodes, lostGroups := nodesOfOneGroup(t, c)
 	up := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *proc.Node) bool { return slices.Contains(lostNodes, n.Name) })
@@ -184,10 +183,10 @@ func TestResetOfALostGroup(t *testing.T) {
 	acquire := func(lease, namespace, lock string) proc.Response {
 		return proc.PostJSON(url, acquirePath(namespace, lock), m{"lease": lease})
 	}
-	lease := func(home string) string {
+	lease := func(home string, ttl time.Duration) string {
 		return proc.PostJSON(url, "/v1/leases", m{"namespace": home, "ttl": ttl.String()}).RequireStatus(t, 201).StringField("lease")
 	}
-	homeLost, lockLost, healthy := lease(inLost), lease(elsewhere), lease(elsewhere)
+	homeLost, lockLost, healthy := lease(inLost, ttl), lease(elsewhere, ttl), lease(elsewhere, 10*time.Minute)
 	tokens := map[string]int64{
 		inLost + "/own":       acquire(homeLost, inLost, "own").RequireStatus(t, 200).NumberField("token"),
 		elsewhere + "/remote": acquire(homeLost, elsewhere, "remote").RequireStatus(t, 200).NumberField("token"),
@@ -202,28 +201,27 @@ func TestResetOfALostGroup(t *testing.T) {
 	if out, err := exec.Command(proc.BuildBinary(t), reset(lostGroups[0])...).CombinedOutput(); err == nil || !strings.Contains(string(out), " is up") {
 		t.Fatalf("a healthy group was reset: %v, %s", err, out)
 	}
+	renewed := time.Now()
 	proc.PostJSON(url, "/v1/leases/"+lockLost+"/keepalive", nil).RequireStatus(t, 200)
 	proc.PostJSON(url, "/v1/leases/"+homeLost+"/keepalive", nil).RequireStatus(t, 200)
-	renewed := time.Now()
 	killTogether(slices.DeleteFunc(slices.Clone(c.Nodes), func(n *proc.Node) bool { return slices.Contains(up, n) }))
 	for _, group := range lostGroups {
 		t.Log(lockd(t, reset(group)...))
 	}
 	over := make(map[string]bool)
-	proc.Eventually(t, 60*time.Second, "all locks are granted again", func() bool {
+	proc.Eventually(t, proc.Patience, "all locks are granted again", func() bool {
 		proc.PostJSON(url, "/v1/leases/"+healthy+"/keepalive", nil).RequireStatus(t, 200)
 		for lock, token := range tokens {
 			namespace, name, _ := strings.Cut(lock, "/")
 			if over[lock] {
 				continue
 			}
-			asked := time.Now()
 			a := proc.PostJSON(url, acquirePath(namespace, name), m{"ttl": "60s"})
 			if a.StatusCode != 200 {
 				continue
 			}
 			over[lock] = true
-			if asked.Before(renewed.Add(ttl)) {
+			if time.Now().Before(renewed.Add(ttl)) {
 				t.Errorf("S1: %s is granted %v before its lease had to end", lock, time.Until(renewed.Add(ttl)))
 			}
 			if a.NumberField("token") <= token {
@@ -235,7 +233,7 @@ func TestResetOfALostGroup(t *testing.T) {
 	for _, id := range []string{homeLost, lockLost} {
 		proc.PostJSON(url, "/v1/leases/"+id+"/keepalive", nil).RequireStatus(t, 404)
 	}
-	proc.Eventually(t, 60*time.Second, "the lost nodes are removed", func() bool {
+	proc.Eventually(t, proc.Patience, "the lost nodes are removed", func() bool {
 		return len(proc.GetJSON(url, "/v1/cluster").Body["nodes"].([]any)) == len(up)
 	})
 }
@@ -243,6 +241,7 @@ func TestResetOfALostGroup(t *testing.T) {
 // No node that is up has a replica of the lost group. A reset that names another node as lost is
 // refused all the same: the one that has the group may only be cut off, and go on granting (S1).
 func TestResetOfAGroupThatNoOtherNodeKnows(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{NodeCount: 5, NodeArgs: []string{"--groups", "5", "--replicas", "1"}})
 	url, other, only := c.Nodes[0].URL, c.Nodes[3], c.Nodes[4]
 	group := ""

@@ -1,3 +1,5 @@
+//go:build chaos
+
 package e2e
 
 import (
@@ -7,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"lockd/internal/testing/proc"
 )
@@ -34,6 +35,7 @@ func timerSlacks(t *testing.T, n *proc.Node) map[string]bool {
 	return seen
 }
 
+// Only root may read the timer slack of another process.
 func TestTimerSlack(t *testing.T) {
 	own, err := os.ReadFile("/proc/self/timerslack_ns")
 	if err != nil {
@@ -58,7 +60,7 @@ func TestTimerSlack(t *testing.T) {
 			t.Errorf("the process is called %q, %v", name, err)
 		}
 		n.Signal(syscall.SIGTERM)
-		if code := n.AwaitExit(15 * time.Second); code != 0 {
+		if code := n.AwaitExit(proc.Patience); code != 0 {
 			t.Errorf("%v: exit code %d: %s", tt.args, code, n.OutputTail())
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -18,9 +20,6 @@ import (
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 )
-
-// certificateWait is longer than a node takes to look at its files again.
-const certificateWait = 30 * time.Second
 
 // tlsCluster is a cluster whose nodes serve the REST API with one certificate.
 type tlsCluster struct {
@@ -57,7 +56,7 @@ func (c *tlsCluster) issue(name string, lifetime time.Duration) {
 
 func (c *tlsCluster) awaitReady(n *proc.Node) {
 	c.t.Helper()
-	proc.Eventually(c.t, certificateWait, n.Name+" is ready", func() bool {
+	proc.Eventually(c.t, proc.Patience, n.Name+" is ready", func() bool {
 		resp, err := c.inspector.Get(n.URL + "/readyz")
 		if err != nil {
 			return false
@@ -121,6 +120,7 @@ func (c *tlsCluster) lockUntil(ctx context.Context, name string) (count int) {
 			return count
 		}
 		locker.Close()
+		throttle(200 * time.Millisecond)
 	}
 	return count
 }

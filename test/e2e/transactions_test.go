@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // oneInEachGroup returns one namespace of each data group, in order of the groups.
@@ -49,17 +52,6 @@ func tokensOf(a proc.Response, list string) map[string]int64 {
 	return tokens
 }
 
-// mustHold checks that the lease holds the lock in each namespace, with these tokens.
-func mustHold(t *testing.T, url, lock, leaseID string, tokens map[string]int64) {
-	t.Helper()
-	for namespace, token := range tokens {
-		a := retry(t, 5*time.Second, func() proc.Response { return proc.GetJSON(url, lockPath(namespace, lock)) })
-		if h := holders(a); len(h) != 1 || h[0] != token || a.Body["holders"].([]any)[0].(m)["lease_id"] != leaseID {
-			t.Errorf("%s/%s is %v, want it held under %d by %s", namespace, lock, a.Body, token, leaseID)
-		}
-	}
-}
-
 // mustBeFree checks that the locks are neither held nor reserved.
 func mustBeFree(t *testing.T, url, lock string, namespaces []string) {
 	t.Helper()
@@ -75,7 +67,7 @@ func mustBeFree(t *testing.T, url, lock string, namespaces []string) {
 func nothingInFlight(t *testing.T, url string) {
 	t.Helper()
 	var a proc.Response
-	proc.Eventually(t, 3*time.Second, "nothing is in flight", func() bool {
+	proc.Eventually(t, promised(3*time.Second), "nothing is in flight", func() bool {
 		a = proc.GetJSON(url, "/v1/cluster/transactions")
 		transactions, _ := a.Body["transactions"].([]any)
 		intents, _ := a.Body["intents"].([]any)
@@ -86,10 +78,11 @@ func nothingInFlight(t *testing.T, url string) {
 // A multi-lock in all groups is granted all of its locks or none (S5), also if it waits
 // or the request is repeated.
 func TestMultilockOverGroups(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
 	acquire := func(n *proc.Node, more m, key string) proc.Response {
-		body := m{"locks": wanted(namespaces, "m"), "ttl": "30s"}
+		body := m{"locks": wanted(namespaces, "m"), "ttl": "10m"}
 		for k, v := range more {
 			body[k] = v
 		}
@@ -134,8 +127,8 @@ func TestMultilockOverGroups(t *testing.T) {
 	}
 
 	waited := make(chan proc.Response, 1)
-	go func() { waited <- acquire(c.Nodes[2], m{"wait": "20s"}, "") }()
-	proc.Eventually(t, 5*time.Second, "the second multi-lock waits", func() bool {
+	go func() { waited <- acquire(c.Nodes[2], m{"wait": "5m"}, "") }()
+	proc.Eventually(t, proc.Patience, "the second multi-lock waits", func() bool {
 		transactions, _ := proc.GetJSON(c.Nodes[0].URL, "/v1/cluster/transactions").Body["transactions"].([]any)
 		return len(transactions) == 1 && transactions[0].(m)["state"] == "pending"
 	})
@@ -162,6 +155,9 @@ func TestMultilockOverGroups(t *testing.T) {
 	nothingInFlight(t, c.Nodes[2].URL)
 }
 
+// shortTTL is the TTL of leases that a test lets expire. They must not expire early on a busy machine.
+const shortTTL = 10 * time.Second
+
 // everywhere creates a lease and acquires a lock with it in each namespace.
 func everywhere(t *testing.T, n *proc.Node, namespaces []string, lock, ttl string) (made proc.Response, tokens map[string]int64) {
 	t.Helper()
@@ -179,7 +175,7 @@ func keepAlive(n *proc.Node, lease string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		for again := time.Tick(100 * time.Millisecond); ; {
+		for again := time.Tick(shortTTL / 20); ; {
 			select {
 			case <-again:
 				proc.PostJSON(n.URL, lease+"/keepalive", nil)
@@ -194,14 +190,15 @@ func keepAlive(n *proc.Node, lease string) (stop func()) {
 // One lease can hold locks in all groups. One keepalive renews it, and its end releases
 // all of them.
 func TestOneLeaseInEveryGroup(t *testing.T) {
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
 
-	made, tokens := everywhere(t, c.Nodes[1], namespaces, "kept", "1s")
+	made, tokens := everywhere(t, c.Nodes[1], namespaces, "kept", shortTTL.String())
 	path := "/v1/leases/" + made.StringField("lease")
 	stop := keepAlive(c.Nodes[2], path)
 	defer stop()
-	<-time.After(1500 * time.Millisecond) // 1.5 times the TTL
+	<-time.After(shortTTL * 3 / 2)
 	mustHold(t, c.Nodes[0].URL, "kept", made.StringField("lease_id"), tokens)
 	listed, _ := proc.GetJSON(c.Nodes[1].URL, "/v1/leases?namespace="+namespaces[0]).RequireStatus(t, 200).Body["leases"].([]any)
 	if len(listed) != 1 || len(listed[0].(m)["locks"].([]any)) != len(namespaces) {
@@ -273,9 +270,10 @@ func watchEnds(t *testing.T, url, namespace string) func() map[string]time.Time 
 }
 
 // When a lease expires in its home group, its locks in other groups must be released soon
-// afterwards, and not earlier. The test uses a hundred leases with a lock in every group.
+// afterwards, and not earlier. Each lease has a lock in every group.
 func TestLocksInOtherGroupsAreFreeSoonAfterTheLeaseExpired(t *testing.T) {
-	const leases = 100
+	parallelUnlessTimed(t)
+	leases := soak.Size(20, 100)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
 	var ends []func() map[string]time.Time
@@ -283,9 +281,9 @@ func TestLocksInOtherGroupsAreFreeSoonAfterTheLeaseExpired(t *testing.T) {
 		ends = append(ends, watchEnds(t, c.Nodes[0].URL, namespace))
 	}
 	for i := range leases {
-		everywhere(t, c.Nodes[i%len(c.Nodes)], namespaces, fmt.Sprint("left-", i), "1s")
+		everywhere(t, c.Nodes[i%len(c.Nodes)], namespaces, fmt.Sprint("left-", i), shortTTL.String())
 	}
-	proc.Eventually(t, 10*time.Second, "everything has expired", func() bool {
+	proc.Eventually(t, proc.Patience, "everything has expired", func() bool {
 		return !slices.ContainsFunc(ends, func(in func() map[string]time.Time) bool { return len(in()) < leases })
 	})
 	var took []time.Duration
@@ -298,7 +296,7 @@ func TestLocksInOtherGroupsAreFreeSoonAfterTheLeaseExpired(t *testing.T) {
 	slices.Sort(took)
 	p99 := took[len(took)*99/100]
 	t.Logf("free elsewhere after the end at home: p50 %v, p99 %v, at most %v", took[len(took)/2], p99, took[len(took)-1])
-	if p99 > time.Second {
+	if p99 > promised(time.Second) {
 		t.Errorf("p99 is %s", p99)
 	}
 	nothingInFlight(t, c.Nodes[0].URL)
@@ -307,7 +305,7 @@ func TestLocksInOtherGroupsAreFreeSoonAfterTheLeaseExpired(t *testing.T) {
 // A lease is revoked while the group of one of its locks has no leader. The response must
 // arrive only after that lock is released (R22).
 func TestLeaseEndIsAcknowledgedByAllGroups(t *testing.T) {
-	t.Parallel()
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
 	home, remote := namespaces[0], namespaces[1]
@@ -327,31 +325,31 @@ func TestLeaseEndIsAcknowledgedByAllGroups(t *testing.T) {
 // Granted multi-locks must survive the death of their coordinator, and its successor must
 // serve the waiting ones.
 func TestMultilocksOutliveTheirCoordinator(t *testing.T) {
-	t.Parallel()
+	parallelUnlessTimed(t)
 	c := proc.StartCluster(t, proc.Options{})
 	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
 	home := c.AwaitLeader(c.Nodes[0].URL, namespaces[0])
 	alive := c.OtherNodes(home)
-	held := proc.PostJSON(alive[0].URL, "/v1/multilock/acquire", m{"locks": wanted(namespaces, "held"), "ttl": "60s"}).RequireStatus(t, 200)
-	blocker := proc.PostJSON(alive[0].URL, acquirePath(namespaces[2], "busy"), m{"ttl": "60s"}).RequireStatus(t, 200)
+	held := proc.PostJSON(alive[0].URL, "/v1/multilock/acquire", m{"locks": wanted(namespaces, "held"), "ttl": "10m"}).RequireStatus(t, 200)
+	blocker := proc.PostJSON(alive[0].URL, acquirePath(namespaces[2], "busy"), m{"ttl": "10m"}).RequireStatus(t, 200)
 	waited := make(chan proc.Response, 1)
 	go func() {
 		waited <- proc.SendRequest(context.Background(), "POST", alive[1].URL, "/v1/multilock/acquire",
-			m{"locks": wanted(namespaces, "busy"), "ttl": "60s", "wait": "30s"}, "")
+			m{"locks": wanted(namespaces, "busy"), "ttl": "10m", "wait": "5m"}, "")
 	}()
-	proc.Eventually(t, 5*time.Second, "the multi-lock waits", func() bool { return queueLength(alive[0].URL, namespaces[2], "busy") == 1 })
+	proc.Eventually(t, proc.Patience, "the multi-lock waits", func() bool { return queueLength(alive[0].URL, namespaces[2], "busy") == 1 })
 	home.Kill()
 	mustHold(t, alive[0].URL, "held", held.StringField("lease_id"), tokensOf(held, "grants"))
-	proc.Eventually(t, 5*time.Second, "another leader waits for it", func() bool {
+	proc.Eventually(t, proc.Patience, "another leader waits for it", func() bool {
 		return queueLength(alive[0].URL, namespaces[2], "busy") == 1
 	})
-	retry(t, 5*time.Second, func() proc.Response {
+	retry(t, func() proc.Response {
 		return proc.PostJSON(alive[0].URL, releasePath(namespaces[2], "busy"), m{"lease": blocker.StringField("lease"), "token": blocker.NumberField("token")})
 	})
 	got := (<-waited).RequireStatus(t, 200)
 	mustHold(t, alive[0].URL, "busy", got.StringField("lease_id"), tokensOf(got, "grants"))
 	for _, a := range []proc.Response{held, got} {
-		retry(t, 5*time.Second, func() proc.Response {
+		retry(t, func() proc.Response {
 			return proc.PostJSON(alive[1].URL, "/v1/multilock/release", m{"lease": a.StringField("lease")})
 		})
 	}

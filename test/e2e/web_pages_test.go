@@ -6,7 +6,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chromedp/chromedp/kb"
 
@@ -54,12 +53,13 @@ const updateNow = "document.dispatchEvent(new Event('visibilitychange')); ''"
 func update(t *testing.T, tab *browser.Tab) {
 	t.Helper()
 	tab.Eval("document.getElementById('main').dataset.old = 'yes'; " + updateNow)
-	proc.Eventually(t, 20*time.Second, "the page is updated", func() bool { return tab.Eval("document.getElementById('main').dataset.old || ''") == "" })
+	proc.Eventually(t, proc.Patience, "the page is updated", func() bool { return tab.Eval("document.getElementById('main').dataset.old || ''") == "" })
 }
 
 // Somebody finds the longest wait and takes the lock away, with the keyboard alone and with or without
 // the script. With it, the page then shows by itself who has the lock.
 func TestWebPagesTakeALockAway(t *testing.T) {
+	t.Parallel()
 	for name, hasScript := range map[string]bool{"with script": true, "without script": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -102,6 +102,7 @@ func TestWebPagesTakeALockAway(t *testing.T) {
 // With access control, the script asks for a token and sends it, also when it opens other pages. A
 // reload forgets it. Without the script, the page names the command that shows the same.
 func TestWebPagesAskForAToken(t *testing.T) {
+	t.Parallel()
 	c := startSecuredCluster(t, proc.Options{NodeCount: 1})
 	n := c.Nodes[0]
 	holdAndAwait(t, n, c.adminToken)
