@@ -38,6 +38,10 @@ func TestMain(m *testing.M) {
 	}
 	// The process of a stopped node does not exit here, so its store must be closed before the next node opens it.
 	closeTimeout = hangTimeout
+	// By default, the race detector keeps each process of lockd for a second before it exits.
+	if err := os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")); err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 
@@ -227,32 +231,29 @@ func TestRunForwardsSignals(t *testing.T) {
 // A job that starts while the cluster has no majority, as during an upgrade, runs later.
 func TestRunWaitsForTheCluster(t *testing.T) {
 	t.Parallel()
+	var requests atomic.Int64
+	cmd := runBehindProxy(t, func() bool { return requests.Add(1) > 3 })
+	if output, err := cmd.CombinedOutput(); err != nil || requests.Load() <= 3 {
+		t.Errorf("%v after %d requests: %s", err, requests.Load(), output)
+	}
+}
+
+// runBehindProxy returns a lockd run whose requests are refused as unavailable unless hasMajority returns true.
+func runBehindProxy(t *testing.T, hasMajority func() bool) *exec.Cmd {
 	node := lockdtest.Start(t)
 	toNode := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node.Addr()})
-	var hasMajority atomic.Bool
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if hasMajority.Load() {
+		if hasMajority() {
 			toNode.ServeHTTP(w, r)
 			return
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 		fmt.Fprint(w, `{"code":"unavailable","detail":"no leader answers"}`)
 	}))
-	defer proxy.Close()
+	t.Cleanup(proxy.Close)
 	cmd := lockdProcess(node, "run", "nightly", "--", "true")
 	cmd.Env = append(cmd.Env, "LOCKD_ADDR="+proxy.URL)
-	stderr, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	waitForLine(t, stderr, "waiting for nightly: no leader answers")
-	hasMajority.Store(true)
-	if err := cmd.Wait(); err != nil {
-		t.Error(err)
-	}
+	return cmd
 }
 
 // An operator who takes a lock away leaves the command time to end, and so does lockd run.
