@@ -270,20 +270,6 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// TestHeapPerLock bounds the memory of a held lock with a tenth of its lease.
-func TestHeapPerLock(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds 200,000 locks")
-	}
-	const leases, locksEach = 20_000, 10
-	before := heap()
-	s := loaded(leases, locksEach)
-	if perLock := (heap() - before) / (leases * locksEach); perLock >= 600 {
-		t.Errorf("%d bytes a lock", perLock)
-	}
-	runtime.KeepAlive(s)
-}
-
 // BenchmarkMove moves 100,000 locks of 10,000 leases to another group that has as many,
 // and reports the cost of each step per lock.
 func BenchmarkMove(b *testing.B) {

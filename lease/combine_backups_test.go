@@ -27,7 +27,7 @@ func TestCombineBackups(t *testing.T) {
 			}
 		}
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	for _, what := range []string{
@@ -154,7 +154,7 @@ func TestCombineBackupsOneAfterTheOther(t *testing.T) {
 			}
 		}
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	if seen["holder merged"] == 0 || seen["lease that has ended since"] == 0 {

@@ -41,7 +41,7 @@ func TestCombineSurvivors(t *testing.T) {
 			}
 		}
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	for _, what := range []string{"locks with all entries", "range of the receiver", "range of the sender", "lost range"} {

@@ -28,7 +28,7 @@ func TestEndLostLeases(t *testing.T) {
 			}
 		}
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	for _, what := range []string{"lease with a lost lock ended", "lock of a lost lease closed", "other lease lives on", "lost transaction aborted"} {

@@ -27,7 +27,7 @@ func TestMoves(t *testing.T) {
 		}
 		w.finish()
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	for _, what := range []string{

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"lockd/internal/testing/soak"
 )
 
 func encodeState(t *testing.T, s *State) []byte {
@@ -19,10 +21,7 @@ func encodeState(t *testing.T, s *State) []byte {
 // groups, resizes, lock-delays and moves meet. After each command, a snapshot of the state must
 // be readable, and give the same state.
 func TestRandomScripts(t *testing.T) {
-	first, count := uint64(1), uint64(150)
-	if !testing.Short() {
-		first = rand.Uint64()
-	}
+	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
 	for seed := first; seed != first+count && runRandomScript(t, seed); seed++ {
 	}
 }

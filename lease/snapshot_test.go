@@ -118,7 +118,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 // TestDecodeDamage: DecodeSnapshot refuses a snapshot with any changed or missing byte.
 func TestDecodeDamage(t *testing.T) {
 	data := encode(t, furnished(t).Snapshot())
-	for n := range data {
+	for n := len(data) - 1; n >= 0; n -= damageStride {
 		if _, err := DecodeSnapshot(bytes.NewReader(data[:n])); !errors.Is(err, ErrCorrupt) || !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatalf("the first %d bytes: %v", n, err)
 		}

@@ -29,7 +29,7 @@ func TestTransactions(t *testing.T) {
 		}
 		w.finish()
 	})
-	if t.Failed() || testing.Short() {
+	if !expectsCoverage(t) {
 		return
 	}
 	for _, what := range []string{
