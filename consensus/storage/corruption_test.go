@@ -121,7 +121,7 @@ func TestFlippedBits(t *testing.T) {
 			bits := 8 * int64(len(walData(t, disk, wal)))
 			rng := rand.New(rand.NewPCG(uint64(bits), 1))
 			at := []int64{7 * 8, 7*8 + 1, bits - 1} // two bits of the WAL's number, and the last bit
-			for range load.flips {
+			for range sampleOf(load.flips) {
 				at = append(at, rng.Int64N(bits))
 			}
 			for _, bit := range at {
@@ -166,7 +166,7 @@ func TestFlippedTable(t *testing.T) {
 	disk = killed(disk)
 	rng := rand.New(rand.NewPCG(1, 1))
 	table := newest(t, disk, "", ".sst")
-	for range 8 {
+	for range sampleOf(8) {
 		bit := rng.Int64N(8 * sizeOfFile(t, disk, table))
 		damaged := killed(disk)
 		flip(t, damaged, table, bit)
@@ -178,7 +178,7 @@ func TestFlippedTable(t *testing.T) {
 			continue
 		}
 		manifest := disk.PathJoin(dataDir, name)
-		for range 20 {
+		for range sampleOf(20) {
 			bit := rng.Int64N(8 * sizeOfFile(t, disk, manifest))
 			damaged := killed(disk)
 			flip(t, damaged, manifest, bit)
@@ -246,7 +246,7 @@ func TestTornTail(t *testing.T) {
 		lines(`group 1: term 0 vote 0 commit 0, log [1, 3] behind term 0: 1:1 2:2 3:2
 			group 2: term 0 vote 0 commit 0, log [1, 1] behind term 0: 1:2`),
 	}
-	for length := begin; length <= len(whole); length++ {
+	for length := len(whole); length >= begin; length -= stride {
 		torn := killed(before)
 		overwrite(t, torn, wal, append(slices.Clone(whole[:length]), make([]byte, 100<<10)...))
 		s := openPebble(t, torn)

@@ -19,6 +19,7 @@ import (
 
 	. "lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/testing/soak"
 )
 
 // step is one change of a store. A crash may lose it until a later synced step has
@@ -159,6 +160,9 @@ func TestCrashAtEachOperation(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	var p progress
 	fs := beforeEach(disk, func(n uint64, op errorfs.Op) error {
+		if n%uint64(stride) != 0 {
+			return nil
+		}
 		for _, left := range crashes(disk, n) {
 			p.verify(t, fmt.Sprintf("before operation %d (%v of %s)", n, op.Kind, op.Path), left, states)
 		}
@@ -173,14 +177,14 @@ func TestCrashAtEachOperation(t *testing.T) {
 // TestCrashLoop simulates repeated power losses while the store opens, so that recovery
 // itself is interrupted.
 func TestCrashLoop(t *testing.T) {
-	const seed = 1
+	seed := soak.Seed(1)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	states := statesOf(t, workload)
 	disk := vfs.NewCrashableMem()
 	var p progress
 	s := openPebble(t, disk)
 	must(t, p.run(s, workload))
-	for i := range 100 {
+	for i := range sampleOf(100) {
 		left := crashes(disk, rng.Uint64())
 		disk = left[rng.IntN(len(left))].(*vfs.MemFS)
 		at := 1 + rng.Uint64N(60)
@@ -211,7 +215,7 @@ var mustSurface = []errorfs.OpKind{
 func TestErrorAtEachOperation(t *testing.T) {
 	states := statesOf(t, workload)
 	faults := []error{syscall.EIO, syscall.ENOSPC}
-	for at := uint64(1); errorAt(t, at, faults[at%2], states); at++ {
+	for at := uint64(1); errorAt(t, at, faults[at%2], states); at += uint64(stride) {
 	}
 }
 
@@ -273,7 +277,7 @@ func errorAt(t *testing.T, at uint64, fault error, states []string) bool {
 // must always end all goroutines of the store; otherwise synctest reports a deadlock.
 func TestNothingRunsAfterAnError(t *testing.T) {
 	failures := int64(0)
-	for failed := true; failed; failures++ {
+	for failed := true; failed; failures += int64(stride) {
 		synctest.Test(t, func(t *testing.T) {
 			var opened atomic.Bool
 			var operations atomic.Int64
@@ -311,7 +315,7 @@ func TestBackgroundErrors(t *testing.T) {
 		{"write of the manifest", errorfs.OpFileWrite, "MANIFEST"},
 		{"fsync of the manifest", errorfs.OpFileSync, "MANIFEST"},
 	}
-	for _, tt := range tests {
+	for _, tt := range tests[:sampleOf(len(tests))] {
 		t.Run(tt.name, func(t *testing.T) {
 			// synctest fails if a goroutine of the store still runs after Close.
 			synctest.Test(t, func(t *testing.T) { backgroundError(t, tt.kind, tt.file) })

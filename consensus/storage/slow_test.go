@@ -1,0 +1,5 @@
+//go:build slow
+
+package storage_test
+
+func init() { stride = 1 }
