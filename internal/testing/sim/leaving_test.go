@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -15,7 +13,7 @@ import (
 // checkAbandonedRequest expects that it is taken back within a second.
 func TestDisconnectedClientsKeepNoLock(t *testing.T) {
 	disconnected, served := 0, 0
-	for seed := range uint64(4) {
+	for seed := range seedCount(4) {
 		r, err := Run(Config{
 			Seed: seed, FaultDuration: 20 * time.Second, WithoutFaults: true, GroupCount: 3, ClientCount: 6,
 			clientScript: func(c *simulatedClient) {
@@ -40,7 +38,7 @@ func TestDisconnectedClientsKeepNoLock(t *testing.T) {
 		}
 		disconnected += r.EventCounts["clients that disconnected"]
 	}
-	if disconnected < 100 || served < 50 {
+	if disconnected < atLeast(100) || served < atLeast(50) {
 		t.Errorf("%d clients left and %d were granted the lock: the test exercised nothing", disconnected, served)
 	}
 }

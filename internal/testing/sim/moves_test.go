@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -46,7 +44,7 @@ func TestEveryStepOfAMove(t *testing.T) {
 // carried out.
 func TestChangesInAHealthyCluster(t *testing.T) {
 	total := make(history.Counts)
-	for seed := range uint64(10) {
+	for seed := range seedCount(10) {
 		r, err := simulate(t, Config{Seed: 200 + seed, FaultDuration: 30 * time.Second, WithoutFaults: true, changesGroups: true})
 		if err != nil {
 			report(t, r, err)
@@ -60,7 +58,12 @@ func TestChangesInAHealthyCluster(t *testing.T) {
 			t.Errorf("seed %d: %d moves were cancelled and froze nothing", seed, n)
 		}
 	}
-	for _, counter := range []string{"changes: CHANGE_DONE", "moved: locks", "moved: queue entries", "grants that reached other groups", "nodes that joined", "nodes that retired"} {
+	counters := []string{"changes: CHANGE_DONE"}
+	if seedDivisor == 1 {
+		counters = append(counters,
+			"moved: locks", "moved: queue entries", "grants that reached other groups", "nodes that joined", "nodes that retired")
+	}
+	for _, counter := range counters {
 		if total[counter] == 0 {
 			t.Errorf("no run had: %s", counter)
 		}

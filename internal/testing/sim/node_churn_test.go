@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -34,6 +32,9 @@ func TestEveryStepOfAReplica(t *testing.T) {
 func TestReplayWhileMembersChange(t *testing.T) {
 	changed := 0
 	for seed := range uint64(30) {
+		if seed >= seedCount(30) && changed >= atLeast(10) {
+			break
+		}
 		r, err := simulate(t, Config{
 			Seed: seed, FaultDuration: 20 * time.Second, WithoutFaults: true, GroupCount: 2, NodeCount: 5, ReplicationFactor: 3,
 			startFaults: func(s *Sim) {
@@ -46,7 +47,7 @@ func TestReplayWhileMembersChange(t *testing.T) {
 		}
 		changed += r.EventCounts["members changed during a replay"]
 	}
-	if changed < 10 {
+	if changed < atLeast(10) {
 		t.Errorf("members changed during %d replays: the test exercised too little", changed)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -17,7 +15,7 @@ import (
 // In a cluster without faults every request gets a certain answer. The reference model
 // checks that a lease without keepalives ends within a second after its TTL.
 func TestHealthyCluster(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range seedCount(10) {
 		r, err := simulate(t, Config{Seed: seed, FaultDuration: 30 * time.Second, WithoutFaults: true})
 		if err != nil {
 			report(t, r, err)
@@ -36,7 +34,7 @@ func TestHealthyCluster(t *testing.T) {
 // confused the two, it would never end leases, waits, lock-delays and keys (R-time). The
 // reference model checks that they end in time.
 func TestBusyGroupsExpireInTime(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range seedCount(10) {
 		r, err := simulate(t, Config{Seed: seed, FaultDuration: 30 * time.Second, WithoutFaults: true, turnDuration: busyTurnDuration})
 		if err != nil {
 			report(t, r, err)
@@ -51,7 +49,7 @@ func TestBusyGroupsExpireInTime(t *testing.T) {
 // All nodes are paused for longer than the TTLs. Keepalives that arrived meanwhile wait
 // in the sockets, so no lease may expire when the nodes resume (R-time).
 func TestPauseOfAllEndsNoLease(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range seedCount(30) {
 		held := 0
 		var pausedAt time.Duration
 		r, err := Run(Config{
@@ -126,7 +124,7 @@ func (s *Sim) whenLed(d time.Duration, do func(leader *simulatedNode)) {
 
 // When a leader dies, its group must serve requests again within two seconds.
 func TestDeadLeaderIsReplaced(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range seedCount(30) {
 		var died, serves time.Duration
 		r, err := Run(Config{
 			Seed: seed, FaultDuration: 12 * time.Second, WithoutFaults: true, GroupCount: 1,
@@ -159,7 +157,7 @@ func TestDeadLeaderIsReplaced(t *testing.T) {
 // A leader with a hung disk must hand over its leadership, and clients continue with the
 // new leader (R21).
 func TestHungDiskOfTheLeader(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range seedCount(30) {
 		var hung *simulatedNode
 		var served bool
 		r, err := Run(Config{
@@ -247,7 +245,7 @@ func TestDeadClientsWhileLeadersChange(t *testing.T) {
 		ttl   = 4 * time.Second
 		limit = ttl*3/2 + time.Second
 	)
-	for seed := range uint64(10) {
+	for seed := range seedCount(10) {
 		ended, transfers := 0, 0
 		var s *Sim
 		r, err := Run(Config{
@@ -295,7 +293,7 @@ func TestDeadClientsWhileLeadersChange(t *testing.T) {
 // The disks of all nodes are slow, for example because they share one. A change of the leader would
 // not help, and needs writes itself. So the leader stays, and renews leases (R21).
 func TestSlowDisksOfAllNodes(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range seedCount(30) {
 		var before, after consensus.ReplicaStatus
 		r, err := Run(Config{
 			Seed: seed, FaultDuration: 14 * time.Second, WithoutFaults: true, GroupCount: 1,

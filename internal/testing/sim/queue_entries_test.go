@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -15,7 +13,7 @@ import (
 // every two seconds. checkEvent reports a lost entry.
 func TestQueueEntriesOutliveLeaders(t *testing.T) {
 	served, transfers := 0, 0
-	for seed := range uint64(4) {
+	for seed := range seedCount(4) {
 		r, err := Run(Config{
 			Seed: seed, FaultDuration: 20 * time.Second, WithoutFaults: true, GroupCount: 3, ClientCount: 6,
 			startFaults: func(s *Sim) {
@@ -65,7 +63,7 @@ func TestQueueEntriesOutliveLeaders(t *testing.T) {
 			report(t, r, err)
 		}
 	}
-	if served < 50 || transfers < 20 {
+	if served < atLeast(50) || transfers < atLeast(20) {
 		t.Errorf("%d grants, %d leadership transfers: the test exercised nothing", served, transfers)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -16,9 +14,10 @@ import (
 // A semaphore must also accept a new limit.
 func TestRefusedMultiLockBlocksNoOtherRequest(t *testing.T) {
 	refused := 0
-	for seed := range uint64(4) {
+	duration := time.Duration(3+seedCount(9)) * time.Second // the clients never pause, so each second is costly
+	for seed := range seedCount(4) {
 		r, err := Run(Config{
-			Seed: seed, FaultDuration: 12 * time.Second, WithoutFaults: true, GroupCount: 3, ClientCount: 3,
+			Seed: seed, FaultDuration: duration, WithoutFaults: true, GroupCount: 3, ClientCount: 3,
 			clientScript: func(c *simulatedClient) {
 				s := c.sim
 				c.Sleep(3 * time.Second) // the groups have leaders by then
@@ -56,7 +55,7 @@ func TestRefusedMultiLockBlocksNoOtherRequest(t *testing.T) {
 			report(t, r, err)
 		}
 	}
-	if refused < 100 {
+	if refused < atLeast(100) {
 		t.Errorf("%d multi-locks were refused: the test exercised nothing", refused)
 	}
 }

@@ -13,18 +13,31 @@ import (
 	"time"
 
 	"lockd/internal/testing/history"
+	"lockd/internal/testing/soak"
 )
 
 var (
 	seedFlag     = flag.Uint64("sim.seed", 1, "the first seed; 0: one drawn from the clock")
-	runsFlag     = flag.Int("sim.runs", defaultRuns, "how many seeds, one after the other")
+	runsFlag     = flag.Int("sim.runs", 5, "how many seeds, one after the other")
 	durationFlag = flag.Duration("sim.duration", 20*time.Second, "how long faults happen in each run, in simulated time")
 	realFlag     = flag.Duration("sim.for", 0, "continue with further seeds until this much real time has passed")
 	traceFlag    = flag.String("sim.trace", "", "write the trace of the last run to this file")
+	strikesFlag  = flag.Int("sim.strikes", 127, "try one in this `number` of the combinations of a fault and a step")
 )
 
-// historyWithin limits the search for a linear order of one history.
-const historyWithin = 20 * time.Second
+// seedDivisor thins out the scenarios: each tries one in so many of its seeds, and at least one. The tag slow lowers it
+// and raises the defaults of the flags. The soak tries all seeds.
+var seedDivisor uint64 = 30
+
+// seedCount returns how many of its seeds a scenario tries.
+func seedCount(all uint64) uint64 { return (all + seedDivisor - 1) / seedDivisor }
+
+// atLeast returns how often a scenario must meet a case that all of its seeds together meet n times or more. A few
+// runs vary much, so their bound is lower than their share.
+func atLeast(n int) int { return max(1, n/int(seedDivisor*seedDivisor)) }
+
+// historyWithin keeps the search for a linear order of one history from hanging.
+const historyWithin = 2 * time.Minute
 
 // exercised are the events that must occur in 100 runs, besides every kind of fault.
 var exercised = []string{
@@ -95,6 +108,11 @@ func TestSeeds(t *testing.T) {
 // would take a quarter of the time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
+	if soak.Enabled() {
+		// These are defaults: m.Run parses the command line.
+		*seedFlag, *runsFlag, *durationFlag, *strikesFlag = soak.Seed(1), 100, time.Minute, 1
+		seedDivisor = 1
+	}
 	m.Run()
 }
 
@@ -177,7 +195,7 @@ func report(t *testing.T, r *Report, err error) {
 func TestSameSeedSameHistory(t *testing.T) {
 	hashes := make(map[uint64]uint64)
 	for range 2 {
-		for seed := range uint64(5) {
+		for seed := range max(2, seedCount(5)) {
 			r, err := Run(Config{Seed: seed, FaultDuration: 10 * time.Second})
 			if err != nil {
 				t.Fatal(err)

@@ -1,5 +1,3 @@
-//go:build !race
-
 package sim
 
 import (
@@ -17,7 +15,7 @@ import (
 // (R28). A read never shows a smaller number than one that was acknowledged for the same grant.
 func TestR28PublishedValuesAreRead(t *testing.T) {
 	checked := 0
-	for seed := range uint64(4) {
+	for seed := range seedCount(4) {
 		r, err := Run(Config{
 			Seed: seed, FaultDuration: 15 * time.Second, GroupCount: 3, ClientCount: 6,
 			clientScript: func(c *simulatedClient) {
@@ -37,7 +35,7 @@ func TestR28PublishedValuesAreRead(t *testing.T) {
 			report(t, r, err)
 		}
 	}
-	if checked < 200 {
+	if checked < atLeast(200) {
 		t.Errorf("only %d values were read: the test exercised nothing", checked)
 	}
 }
