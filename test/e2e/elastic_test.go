@@ -165,7 +165,8 @@ type asked struct {
 // ask sends a request, and repeats it with the same key while the error allows a retry.
 func (e *elastic) ask(path string, body m) (a asked) {
 	key := fmt.Sprint("elastic-", e.keys.Add(1))
-	for end := time.Now().Add(proc.Patience); time.Now().Before(end); {
+	// A request may wait in a queue for the whole of a test.
+	for end := time.Now().Add(5 * proc.Patience); time.Now().Before(end); {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*proc.Patience)
 		a.Response = proc.SendRequest(ctx, "POST", e.url(), path, body, key)
 		cancel()

@@ -151,7 +151,7 @@ func TestNobodyLosesALockWhileTheLeaseKeyIsReplaced(t *testing.T) {
 	}
 	defer startLocking(t, newLocker)()
 
-	old := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"ttl": "10m"}).RequireStatus(t, 201).StringField("lease")
+	old := proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"ttl": shortTTL.String()}).RequireStatus(t, 201).StringField("lease")
 	keepalive := func(n *proc.Node, secret string) proc.Response {
 		return proc.PostJSON(n.URL, "/v1/leases/"+secret+"/keepalive", nil)
 	}
