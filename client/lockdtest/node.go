@@ -33,10 +33,11 @@ import (
 	"lockd/sharding/systemgroup"
 )
 
-// The settings of the node. Elections are quick, since there is no other node.
+// The settings of the node. The election timeout is the default one: a node takes a pause of half of it for a
+// standstill and postpones its timers, which a shorter one would make it do all the time on a busy machine.
 const (
 	heartbeatInterval = 20 * time.Millisecond
-	electionTimeout   = 100 * time.Millisecond
+	electionTimeout   = 500 * time.Millisecond
 	snapshotBytes     = 16 << 20
 	startTimeout      = 30 * time.Second
 	stopTimeout       = 5 * time.Second
