@@ -1,5 +1,5 @@
 # The build tags of tests; docs/testing.md describes them.
-TAGS := slow,soak,python,docker,promtool,chaos,curl,upgrade,browser,systemd
+TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd
 
 # The Go modules. Suites with dependencies of their own have their own.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
