@@ -1,23 +1,22 @@
 package lifetime
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"regexp"
 	"slices"
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // lastRelease is the commit with which the cluster begins its life.
 const lastRelease = "4852690"
 
 var (
-	seedFlag     = flag.Uint64("lifetime.seed", 0, "seed of the faults and the users; 0 chooses one")
+	seedFlag     = flag.Uint64("lifetime.seed", soak.Seed(1), "seed of the faults and the users")
 	durationFlag = flag.Duration("lifetime.duration", 0, "continue with random faults until the run is this long")
 	faultsFlag   = flag.String("lifetime.faults", "", "regular expression that selects faults; the upgrade always runs")
 	releaseFlag  = flag.String("lifetime.release", "", "binary of the last release; by default built from git history")
@@ -59,7 +58,7 @@ func TestMain(m *testing.M) {
 // the rest of the duration. The last release is known to break the promise under several of them.
 func TestLifetime(t *testing.T) {
 	selected := selectFaults(t)
-	seed := cmp.Or(*seedFlag, rand.Uint64())
+	seed := *seedFlag
 	t.Logf("seed: -lifetime.seed %d", seed)
 	release := *releaseFlag
 	if release == "" {
