@@ -1,8 +1,11 @@
-module consultest
+module lockd/test/consul
 
 go 1.26.8
 
-require github.com/hashicorp/consul/api v1.34.0
+require (
+	github.com/hashicorp/consul/api v1.34.0
+	lockd v0.0.0
+)
 
 require (
 	github.com/armon/go-metrics v0.4.1 // indirect
@@ -16,9 +19,12 @@ require (
 	github.com/hashicorp/go-rootcerts v1.0.2 // indirect
 	github.com/hashicorp/golang-lru v0.5.4 // indirect
 	github.com/hashicorp/serf v0.10.1 // indirect
-	github.com/mattn/go-colorable v0.1.13 // indirect
+	github.com/mattn/go-colorable v0.1.14 // indirect
 	github.com/mattn/go-isatty v0.0.20 // indirect
 	github.com/mitchellh/go-homedir v1.1.0 // indirect
+	github.com/prometheus/procfs v0.22.0 // indirect
 	golang.org/x/exp v0.0.0-20260218203240-3dfff04db8fa // indirect
-	golang.org/x/sys v0.41.0 // indirect
+	golang.org/x/sys v0.48.0 // indirect
 )
+
+replace lockd => ../..

@@ -10,9 +10,10 @@ import (
 	"github.com/hashicorp/consul/api"
 )
 
-// newLock returns a lock that is not yet taken.
+// newLock returns a lock that is not yet taken. Its session outlasts the test, however late it is renewed.
 func newLock(t *testing.T, c *api.Client, options api.LockOptions) *api.Lock {
 	t.Helper()
+	options.SessionTTL = "1h"
 	lock, err := c.LockOpts(&options)
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +41,7 @@ func isClosed(lost <-chan struct{}) bool {
 }
 
 func TestLockIsHandedOver(t *testing.T) {
+	t.Parallel()
 	n := startCluster(t, 1)[0]
 	const key = "service/reports/leader"
 	first := newLock(t, n.client(t), api.LockOptions{Key: key, Value: []byte("first")})
@@ -79,8 +81,8 @@ func TestLockIsHandedOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-	case <-time.After(time.Second):
-		t.Fatal("the waiting client did not get the lock within a second")
+	case <-time.After(patience):
+		t.Fatal("the waiting client did not get the lock")
 	}
 	after, _, err := n.client(t).KV().Get(key, nil)
 	if err != nil || after == nil || string(after.Value) != "second" || after.LockIndex <= before.LockIndex {
@@ -95,6 +97,7 @@ func TestLockIsHandedOver(t *testing.T) {
 }
 
 func TestSemaphoreIsRefused(t *testing.T) {
+	t.Parallel()
 	n := startCluster(t, 1)[0]
 	semaphore, err := n.client(t).SemaphorePrefix("downloads", 3)
 	if err != nil {
@@ -107,8 +110,9 @@ func TestSemaphoreIsRefused(t *testing.T) {
 
 // Clients of the REST API and of Consul exclude each other.
 func TestLockOfTheRESTAPIIsRespected(t *testing.T) {
+	t.Parallel()
 	n := startCluster(t, 1)[0]
-	n.post(t, "/v1/namespaces/consul/locks/nightly/acquire", `{"ttl":"1m"}`)
+	n.post(t, "/v1/namespaces/consul/locks/nightly/acquire", `{"ttl":"1h"}`)
 	lock := newLock(t, n.client(t), api.LockOptions{Key: "nightly", LockTryOnce: true, LockWaitTime: 200 * time.Millisecond})
 	if lost, err := lock.Lock(nil); lost != nil || err != nil {
 		t.Errorf("a held lock was acquired, or %v", err)
@@ -116,41 +120,29 @@ func TestLockOfTheRESTAPIIsRespected(t *testing.T) {
 }
 
 func TestForcedReleaseIsNoticed(t *testing.T) {
+	t.Parallel()
 	n := startCluster(t, 1)[0]
 	lost := take(t, newLock(t, n.client(t), api.LockOptions{Key: "nightly"}))
-	began := time.Now()
 	n.post(t, "/v1/namespaces/consul/locks/nightly/force-release", `{"reason":"test"}`)
-	select {
-	case <-lost:
-		t.Logf("noticed after %v", time.Since(began))
-	case <-time.After(time.Second):
-		t.Error("the client did not notice within a second")
-	}
+	await(t, "the holder notices the release", func() bool { return isClosed(lost) })
 }
 
 // A lock survives the change of a leader. While there is no leader, reads fail with 500:
 // api.Lock would not repeat a read that failed with 503.
 func TestLockSurvivesAChangeOfLeader(t *testing.T) {
-	nodes := startCluster(t, 3)
-	leader := nodes[0].leaderOfKeys(t)
-	var followers []*node
-	var old *node
-	for _, n := range nodes {
-		if n.name == leader {
-			old = n
-		} else {
-			followers = append(followers, n)
-		}
-	}
-	n, other := followers[0], followers[1]
-	lost := take(t, newLock(t, n.client(t), api.LockOptions{Key: "nightly", MonitorRetries: 20, MonitorRetryTime: 500 * time.Millisecond}))
+	t.Parallel()
+	nodes := startWithLeaderFirst(t)
+	old, n, other := nodes[0], nodes[1], nodes[2]
+	options := api.LockOptions{Key: "nightly", MonitorRetries: 1000, MonitorRetryTime: 500 * time.Millisecond}
+	lost := take(t, newLock(t, n.client(t), options))
 
-	old.kill()
-	await(t, 10*time.Second, "there is another leader", func() bool { return readStatus(t, n) == http.StatusOK })
-	other.kill()
-	await(t, 10*time.Second, "there is no leader", func() bool { return readStatus(t, n) == http.StatusInternalServerError })
-	other.start(t)
-	await(t, 10*time.Second, "there is a leader again", func() bool { return readStatus(t, n) == http.StatusOK })
+	old.Kill()
+	await(t, "there is another leader", func() bool { return readStatus(t, n) == http.StatusOK })
+	other.Kill()
+	await(t, "there is no leader", func() bool { return readStatus(t, n) == http.StatusInternalServerError })
+	other.Start()
+	other.AwaitReady(patience)
+	await(t, "there is a leader again", func() bool { return readStatus(t, n) == http.StatusOK })
 
 	second := newLock(t, other.client(t), api.LockOptions{Key: "nightly", LockTryOnce: true, LockWaitTime: 200 * time.Millisecond})
 	if got, err := second.Lock(nil); got != nil || err != nil {

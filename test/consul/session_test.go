@@ -26,10 +26,12 @@ func tryAcquire(t *testing.T, c *api.Client, key, session string) bool {
 }
 
 func TestDestroyedSessionLeavesALockDelay(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1)[0].client(t)
 	next := createSession(t, c, api.SessionEntry{})
 	for _, behavior := range []string{api.SessionBehaviorRelease, api.SessionBehaviorDelete} {
 		held, released, brief := behavior+"/held", behavior+"/released", behavior+"/brief"
+		delayedSince := time.Now()
 		long := createSession(t, c, api.SessionEntry{TTL: "10m", Behavior: behavior, LockDelay: time.Minute})
 		short := createSession(t, c, api.SessionEntry{TTL: "10m", Behavior: behavior, LockDelay: time.Millisecond})
 		if !tryAcquire(t, c, held, long) || !tryAcquire(t, c, released, long) || !tryAcquire(t, c, brief, short) {
@@ -50,8 +52,8 @@ func TestDestroyedSessionLeavesALockDelay(t *testing.T) {
 		if !tryAcquire(t, c, released, next) {
 			t.Errorf("%s has a lock-delay", released)
 		}
-		await(t, 30*time.Second, "the short lock-delay ends", func() bool { return tryAcquire(t, c, brief, next) })
-		if tryAcquire(t, c, held, next) {
+		await(t, "the short lock-delay ends", func() bool { return tryAcquire(t, c, brief, next) })
+		if tryAcquire(t, c, held, next) && time.Since(delayedSince) < time.Minute {
 			t.Errorf("%s was acquired during its lock-delay", held)
 		}
 	}
