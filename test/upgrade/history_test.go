@@ -34,6 +34,7 @@ type history struct {
 type keyedRequest struct {
 	request  client.Request
 	response proc.Response
+	sent     time.Time
 }
 
 func newHistory() *history { return &history{lastTokens: map[string]int64{}} }
@@ -202,7 +203,8 @@ func (w writer) writeQueues() {
 func (w writer) writeKeys() {
 	send := func(r client.Request) {
 		r.IdempotencyKey = fmt.Sprint(w.prefix, "key-", len(w.keyed))
-		w.keyed = append(w.keyed, keyedRequest{r, w.note(w.must(r))})
+		sent := time.Now()
+		w.keyed = append(w.keyed, keyedRequest{r, w.note(w.must(r)), sent})
 	}
 	// These would succeed a second time with another lease, if their keys were forgotten.
 	send(post(w.path("ns7", "keyed/ü")+"/acquire", object{"ttl": "1h", "mode": "permit", "limit": 5}))
@@ -229,7 +231,7 @@ func (h *history) moveNamespaces(c *cluster) {
 	c.t.Helper()
 	add := post("/v1/cluster/groups", object{"add": 1})
 	add.IdempotencyKey = "add-group"
-	h.keyedChange = &keyedRequest{add, proc.Response{Body: object{"change": c.change(add)}}}
+	h.keyedChange = &keyedRequest{request: add, response: proc.Response{Body: object{"change": c.change(add)}}}
 	c.change(remove("/v1/cluster/groups/2"))
 }
 
@@ -276,12 +278,15 @@ func forceSnapshots(c *cluster) {
 		for i := range 60 {
 			locks = append(locks, object{"namespace": namespace, "lock": fmt.Sprintf("%0500d", i)})
 		}
+		before := map[*proc.Node]string{}
 		for _, n := range c.running() {
-			before := snapshotFiles(c, n, group)
+			before[n] = snapshotFiles(c, n, group)
+		}
+		for _, n := range c.running() {
 			proc.Eventually(c.t, patience, fmt.Sprint(n.Name, " has a snapshot of group ", group), func() bool {
 				grant := c.must(post("/v1/multilock/acquire", object{"locks": locks}))
 				c.must(remove("/v1/leases/" + grant.StringField("lease")))
-				return snapshotFiles(c, n, group) != before
+				return snapshotFiles(c, n, group) != before[n]
 			})
 		}
 	}

@@ -3,15 +3,21 @@
 package upgrade
 
 import (
+	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
+	"sync"
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
-var runsAll = flag.Bool("upgrade.all", false, "run all combinations of version, cluster size, shutdown and snapshots")
+var runsAll = flag.Bool("upgrade.all", soak.Enabled(),
+	"run all combinations of version, cluster size, shutdown, snapshots and restore")
 
 // version is a commit whose data must stay readable.
 type version struct {
@@ -36,13 +42,45 @@ var (
 // accessFormat is the first format with access tokens and rules.
 const accessFormat = 3
 
+// oldBinaries has the binary of each version that a test has asked for.
+var oldBinaries struct {
+	sync.Mutex
+	dir string
+}
+
+// binary returns the path of the version's binary. The tests share it: even with everything cached, the go command
+// needs about a second to find that out.
+func (v version) binary(t *testing.T) string {
+	t.Helper()
+	oldBinaries.Lock()
+	defer oldBinaries.Unlock()
+	path := filepath.Join(oldBinaries.dir, v.commit)
+	_, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.Rename(proc.BuildCommit(t, v.commit), path)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
 func TestMain(m *testing.M) {
 	// The tests mostly wait for elections, so more of them than there are cores can run at once.
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)
 	}
+	// The nodes inherit this. Their heaps are tiny, so by default they collect garbage all the time.
+	if err := os.Setenv("GOGC", "400"); err != nil {
+		panic(err)
+	}
+	dir, err := os.MkdirTemp("", "lockd-upgrade")
+	if err != nil {
+		panic(err)
+	}
+	oldBinaries.dir = dir
 	code := m.Run()
-	if err := proc.RemoveBinary(); err != nil {
+	if err := errors.Join(os.RemoveAll(dir), proc.RemoveBinary()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
 	}

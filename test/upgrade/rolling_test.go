@@ -15,6 +15,7 @@ import (
 
 	"lockd/client"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 	"lockd/lease"
 )
 
@@ -32,7 +33,7 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 func testRollingUpgrade(t *testing.T, v version) {
-	old, current := proc.BuildCommit(t, v.commit), proc.BuildBinary(t)
+	old, current := v.binary(t), proc.BuildBinary(t)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	c.start(old, c.Nodes...)
 	c.awaitFormat(v.format)
@@ -107,8 +108,10 @@ func startLoad(c *cluster) *load {
 	l := &load{t: c.t, urls: c.NodeURLs()}
 	ctx, cancel := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
-	for seed := range uint64(6) {
-		random := rand.New(rand.NewPCG(seed, 0))
+	seed := soak.Seed(1)
+	c.t.Logf("seed of the load: %d", seed)
+	for i := range uint64(6) {
+		random := rand.New(rand.NewPCG(seed, i))
 		clients.Go(func() {
 			for ctx.Err() == nil && !l.t.Failed() {
 				l.acquireAndRelease(random)

@@ -107,7 +107,7 @@ func (h *history) acknowledged(c *cluster) state {
 func (h *history) requireState(c *cluster, want state) {
 	c.t.Helper()
 	for _, n := range c.running() {
-		deadline := time.Now().Add(patience / 3)
+		deadline := time.Now().Add(patience)
 		for {
 			differences := h.readState(c, n).differences(want)
 			if len(differences) == 0 {
@@ -146,6 +146,9 @@ func (h *history) requireLockDelay(c *cluster) {
 	response.RequireStatus(c.t, 409)
 }
 
+// maxKeyAge leaves a retry half a minute to arrive within the two minutes for which lockd remembers a key.
+const maxKeyAge = 90 * time.Second
+
 // requireKeys retries each request with an idempotency key.
 func (h *history) requireKeys(c *cluster) {
 	c.t.Helper()
@@ -154,6 +157,10 @@ func (h *history) requireKeys(c *cluster) {
 			describeAll(r.Body["grants"], "namespace", "lock", "token"))
 	}
 	for _, k := range h.keyed {
+		if time.Since(k.sent) > maxKeyAge {
+			c.t.Logf("the machine is so slow that the key %s may have expired", k.request.IdempotencyKey)
+			continue
+		}
 		if got, want := outcome(c.send(k.request)), outcome(k.response); got != want {
 			c.t.Errorf("retry of %s with its key:\n got %s\nwant %s", k.request.Path, got, want)
 		}

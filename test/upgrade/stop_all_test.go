@@ -37,7 +37,8 @@ func requireRefusal(c *cluster, n *proc.Node) {
 func TestTooOldForRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, v := range versions {
-		if slices.Contains(rollingVersions, v) {
+		// Of these versions, only v0.1.0 was released.
+		if slices.Contains(rollingVersions, v) || v != v010 && !*runsAll {
 			continue
 		}
 		t.Run(v.name, func(t *testing.T) {
@@ -48,7 +49,7 @@ func TestTooOldForRollingUpgrade(t *testing.T) {
 }
 
 func testTooOld(t *testing.T, v version) {
-	old, current := proc.BuildCommit(t, v.commit), proc.BuildBinary(t)
+	old, current := v.binary(t), proc.BuildBinary(t)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	c.start(old, c.Nodes...)
 	c.awaitFormat(v.format)
@@ -90,7 +91,7 @@ func TestLateFounderOfOldCluster(t *testing.T) {
 	t.Parallel()
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	late := c.Nodes[2]
-	c.start(proc.BuildCommit(t, v020.commit), c.OtherNodes(late)...)
+	c.start(v020.binary(t), c.OtherNodes(late)...)
 	h.write(c, "")
 	c.awaitFormat(v010.format)
 	want := h.acknowledged(c)

@@ -60,7 +60,7 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 	if s.size == 1 && v.format >= accessFormat { // a secured cluster begins with one node
 		args = append(args, "--secure")
 	}
-	old, c, h := proc.BuildCommit(t, v.commit), newCluster(t, s.size, args...), newHistory()
+	old, c, h := v.binary(t), newCluster(t, s.size, args...), newHistory()
 	c.start(old, c.Nodes...)
 	c.awaitFormat(v.format)
 	if c.isSecured {
@@ -77,14 +77,19 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 	backup := c.backup(old)
 	c.stop(s.signal, c.Nodes...)
 
-	t.Run("backup", func(t *testing.T) { h.requireWhole(c.restore(t, "--from", backup), want) })
-	t.Run("from-data-dir", func(t *testing.T) {
-		source := []string{"--closed-for", "1s"}
-		for _, n := range c.Nodes {
-			source = append(source, "--from-data-dir", n.DataDir)
-		}
-		h.requireWhole(c.restore(t, source...), want)
-	})
+	// By default, the two cases of a version share the two ways to restore.
+	if *runsAll || s.signal == syscall.SIGTERM {
+		t.Run("backup", func(t *testing.T) { h.requireWhole(c.restore(t, "--from", backup), want) })
+	}
+	if *runsAll || s.signal == syscall.SIGKILL {
+		t.Run("from-data-dir", func(t *testing.T) {
+			source := []string{"--closed-for", "1s"}
+			for _, n := range c.Nodes {
+				source = append(source, "--from-data-dir", n.DataDir)
+			}
+			h.requireWhole(c.restore(t, source...), want)
+		})
+	}
 
 	current := proc.BuildBinary(t)
 	c.start(current, c.Nodes...)
@@ -104,7 +109,7 @@ func testStoredData(t *testing.T, v version, s storedCase) {
 // v0.2.0 has raised the format, so it may lack the snapshots that would hide the entries of v0.1.0.
 func TestUpgradeThroughReleases(t *testing.T) {
 	t.Parallel()
-	first, second := proc.BuildCommit(t, v010.commit), proc.BuildCommit(t, v020.commit)
+	first, second := v010.binary(t), v020.binary(t)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	c.start(first, c.Nodes...)
 	h.write(c, "first-")
@@ -129,7 +134,7 @@ func TestUpgradeThroughReleases(t *testing.T) {
 // A cluster keeps format 1 while one node has not had v0.2.0. The others then write entries of that format.
 func TestFormatWasNeverRaised(t *testing.T) {
 	t.Parallel()
-	first, second := proc.BuildCommit(t, v010.commit), proc.BuildCommit(t, v020.commit)
+	first, second := v010.binary(t), v020.binary(t)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 	c.start(first, c.Nodes...)
 	h.write(c, "first-")
