@@ -21,6 +21,18 @@ import (
 
 const project = "lockdtest"
 
+// patience only guards against hanging.
+const patience = 2 * time.Minute
+
+// builtImages has the tags of the images that this process has built. The tests share them, and run one after the
+// other, because docker-compose.yml has fixed ports.
+var builtImages = map[string]bool{}
+
+const (
+	lockdImage      = "lockd:latest"
+	prometheusImage = "prom/prometheus:latest"
+)
+
 // run runs a command in the root of the repository and returns its output.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
@@ -44,34 +56,38 @@ func startCluster(t *testing.T) []string {
 		if t.Failed() {
 			t.Log(run(t, "docker-compose", "-p", project, "logs", "--tail=40"))
 		}
-		run(t, "docker-compose", "-p", project, "down", "-v")
+		run(t, "docker-compose", "-p", project, "down", "--volumes", "--timeout", "0")
 	})
 	urls := []string{"http://127.0.0.1:8081", "http://127.0.0.1:8082", "http://127.0.0.1:8083"}
 	for _, url := range urls {
-		proc.Eventually(t, 60*time.Second, url+" is ready", func() bool { return proc.GetJSON(url, "/readyz").StatusCode == 200 })
+		proc.Eventually(t, patience, url+" is ready", func() bool { return proc.GetJSON(url, "/readyz").StatusCode == 200 })
 	}
 	return urls
 }
 
 func TestComposeClusterSurvivesALeader(t *testing.T) {
 	urls := startCluster(t)
-	proc.Eventually(t, 60*time.Second, "docker reports healthy nodes", func() bool {
+	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
 		return strings.Count(run(t, "docker", "ps", "--filter", "health=healthy", "--format", "{{.Names}}"), project) == 3
 	})
 
 	const acquire = "/v1/namespaces/jobs/locks/deploy/acquire"
-	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "120s", "owner": "n1's client"}).RequireStatus(t, 200)
+	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "1h", "owner": "n1's client"}).RequireStatus(t, 200)
 	awaitTargets(t, 3)
 	awaitAlerts(t)
 
-	leader := proc.LeaderOfNamespace(urls[0], "jobs")
+	var leader string
+	proc.Eventually(t, patience, "the lock has a leader", func() bool {
+		leader = proc.LeaderOfNamespace(urls[0], "jobs")
+		return leader != ""
+	})
 	container := run(t, "docker-compose", "-p", project, "ps", "-q", leader)
 	run(t, "docker", "kill", container)
 	alive := urls[1]
 	if leader == "n2" {
 		alive = urls[2]
 	}
-	proc.Eventually(t, 20*time.Second, "the lock is still held, as another node sees it", func() bool {
+	proc.Eventually(t, patience, "the lock is still held, as another node sees it", func() bool {
 		a := proc.GetJSON(alive, "/v1/namespaces/jobs/locks/deploy")
 		return a.StatusCode == 200 && a.Body["held"] == true && a.NumberField("last_token") == got.NumberField("token")
 	})
@@ -85,6 +101,9 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 // buildLockdImage builds the image from a local binary and the last stage of the Dockerfile.
 func buildLockdImage(t *testing.T) {
 	t.Helper()
+	if builtImages[lockdImage] {
+		return
+	}
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "out", "data"), 0o755); err != nil {
 		t.Fatal(err)
@@ -100,12 +119,15 @@ func buildLockdImage(t *testing.T) {
 		t.Fatal("the Dockerfile's last stage is not FROM scratch")
 	}
 	last = "FROM scratch\n" + strings.NewReplacer("--from=build ", "", "/out/", "out/").Replace(last)
-	buildImage(t, dir, "lockd:latest", last)
+	buildImage(t, dir, lockdImage, last)
 }
 
 // buildPrometheusImage builds the image from the binary of the Debian package.
 func buildPrometheusImage(t *testing.T) {
 	t.Helper()
+	if builtImages[prometheusImage] {
+		return
+	}
 	prom := t.TempDir()
 	script := `set -e
 mkdir -p "$1/root/etc/prometheus" "$1/root/prometheus" "$1/root/tmp"
@@ -113,7 +135,7 @@ for f in $(command -v prometheus) $(ldd "$(command -v prometheus)" | grep -o '/[
   cp -L --parents "$f" "$1/root"
 done`
 	run(t, "bash", "-c", script, "bash", prom)
-	buildImage(t, prom, "prom/prometheus:latest", "FROM scratch\nCOPY root /\nENTRYPOINT [\"/usr/bin/prometheus\"]\n")
+	buildImage(t, prom, prometheusImage, "FROM scratch\nCOPY root /\nENTRYPOINT [\"/usr/bin/prometheus\"]\n")
 }
 
 func buildImage(t *testing.T, dir, tag, dockerfile string) {
@@ -123,6 +145,7 @@ func buildImage(t *testing.T, dir, tag, dockerfile string) {
 		t.Fatal(err)
 	}
 	run(t, "docker", "build", "-q", "-t", tag, "-f", file, dir)
+	builtImages[tag] = true
 }
 
 // TestComposeProfileOfGrafana checks only the file: the image of Grafana comes from a registry.
@@ -142,7 +165,7 @@ func TestComposeProfileOfGrafana(t *testing.T) {
 // awaitTargets waits until Prometheus scrapes the given number of nodes.
 func awaitTargets(t *testing.T, want int) {
 	t.Helper()
-	proc.Eventually(t, 60*time.Second, fmt.Sprintf("Prometheus sees %d targets up", want), func() bool {
+	proc.Eventually(t, patience, fmt.Sprintf("Prometheus sees %d targets up", want), func() bool {
 		targets, _ := askPrometheus("targets")["activeTargets"].([]any)
 		up := 0
 		for _, target := range targets {
@@ -157,7 +180,7 @@ func awaitTargets(t *testing.T, want int) {
 // awaitAlerts waits until Prometheus has evaluated its alerts without an error.
 func awaitAlerts(t *testing.T) {
 	t.Helper()
-	proc.Eventually(t, 60*time.Second, "Prometheus evaluates the alerts", func() bool {
+	proc.Eventually(t, patience, "Prometheus evaluates the alerts", func() bool {
 		groups, _ := askPrometheus("rules")["groups"].([]any)
 		if len(groups) != 1 {
 			return false

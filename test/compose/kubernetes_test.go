@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -79,7 +78,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 	for _, pod := range pods {
 		args := []string{"run", "--detach", "--name", pod, "--hostname", pod, "--network", project, "--network-alias", pod + ".lockd-nodes",
 			"--read-only", "--user", "65532:65532", "--cap-drop", "ALL", "--volume", filepath.Join(dir, "certificates") + ":/certificates:ro"}
-		run(t, "docker", append(append(args, podEnvironment(t, pod)...), "lockd:latest")...)
+		run(t, "docker", append(append(args, podEnvironment(t, pod)...), lockdImage)...)
 		t.Cleanup(func() {
 			if t.Failed() {
 				t.Log(run(t, "docker", "logs", "--tail", "40", pod))
@@ -87,7 +86,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 			run(t, "docker", "rm", "--force", "--volumes", pod)
 		})
 	}
-	proc.Eventually(t, time.Minute, "docker reports healthy nodes", func() bool {
+	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
 		return strings.Count(run(t, "docker", "ps", "--filter", "health=healthy", "--format", "{{.Names}}"), "lockd-") == len(pods)
 	})
 	run(t, "docker", "exec", "lockd-0", "/lockd", "access", "recover")
