@@ -5,7 +5,7 @@
 package packaging
 
 import (
-	"bytes"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,7 +16,11 @@ import (
 	"time"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
+
+// patience only guards against hanging.
+const patience = 2 * time.Minute
 
 // container is a running Debian without a network to the outside.
 type container struct {
@@ -34,22 +38,46 @@ func runOutside(t testing.TB, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
+// debianArchive returns the path of a tar file with a minimal Debian. It stays in the user's cache directory, because
+// making it takes a minute and needs the network. The soak makes a new one, with Debian's latest updates.
+func debianArchive(t testing.TB) string {
+	t.Helper()
+	args := []string{"--quiet", "--variant=essential", "--include=systemd-sysv", "--format=tar", "bookworm"}
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	key := sha256.Sum256([]byte(strings.Join(args, " ")))
+	path := filepath.Join(cache, "lockd-test", fmt.Sprintf("debian-%x.tar", key[:8]))
+	if _, err := os.Stat(path); err == nil && !soak.Enabled() {
+		return path
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	// Another process must never find half an archive.
+	staging := fmt.Sprint(path, ".", os.Getpid())
+	runOutside(t, "mmdebstrap", append(args, staging, "http://deb.debian.org/debian")...)
+	if err := os.Rename(staging, path); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
 // bootDebian starts a container that has the package for this machine in /lockd.deb.
 func bootDebian(t testing.TB) *container {
 	t.Helper()
 	dir := t.TempDir()
 	root, release := filepath.Join(dir, "root"), filepath.Join(dir, "release")
 	architecture := runOutside(t, "dpkg", "--print-architecture")
-	build := exec.Command("../../deploy/release.sh", release, "linux/"+architecture) // takes as long as the next command
-	var printed bytes.Buffer
-	build.Stdout, build.Stderr = &printed, &printed
-	if err := build.Start(); err != nil {
+	if err := os.Mkdir(root, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	runOutside(t, "mmdebstrap", "--quiet", "--variant=essential", "--include=systemd-sysv", "bookworm", root, "http://deb.debian.org/debian")
-	if err := build.Wait(); err != nil {
-		t.Fatalf("%v: %v\n%s", build, err, &printed)
+	runOutside(t, "tar", "--extract", "--numeric-owner", "--file", debianArchive(t), "--directory", root)
+	if !soak.Enabled() {
+		t.Setenv("DPKG_DEB_COMPRESSOR_TYPE", "none") // xz takes longer than the rest of the test
 	}
+	runOutside(t, "../../deploy/release.sh", release, "linux/"+architecture)
 	packages, err := filepath.Glob(filepath.Join(release, "*.deb"))
 	if err != nil || len(packages) != 1 {
 		t.Fatal("packages:", packages, err)
@@ -82,7 +110,7 @@ func bootDebian(t testing.TB) *container {
 			t.Error("systemd-nspawn:", err)
 		}
 	})
-	proc.Eventually(t, time.Minute, "the container has started", func() bool {
+	proc.Eventually(t, patience, "the container has started", func() bool {
 		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", cmd.Process.Pid, cmd.Process.Pid))
 		c.firstProcess = strings.TrimSpace(string(children))
 		if err != nil || c.firstProcess == "" {
@@ -116,6 +144,15 @@ func (c *container) request(path string, options ...string) string {
 	return runOutside(c.t, "nsenter", args...)
 }
 
+// awaitReady waits until the node at a URL has leaders. systemd reports it as started before that.
+func (c *container) awaitReady(url string) {
+	c.t.Helper()
+	proc.Eventually(c.t, patience, "the node is ready", func() bool {
+		curl := []string{"--target", c.firstProcess, "--net", "curl", "--fail", "--insecure", url + "/readyz"}
+		return exec.Command("nsenter", curl...).Run() == nil
+	})
+}
+
 func (c *container) exists(path string) bool {
 	return c.command("test", "-e", path).Run() == nil
 }
@@ -132,6 +169,7 @@ func TestDebianPackage(t *testing.T) {
 	}
 	c.run("systemctl", "enable", "--now", "lockd")
 	c.run("systemd-analyze", "security", "--threshold=15", "lockd") // fails above 1.5 of 10
+	c.awaitReady("http://127.0.0.1:8080")
 	if got := c.request(lock+"/acquire", "--data", `{"ttl":"10m"}`); !strings.Contains(got, `"token":1`) {
 		t.Error("acquire:", got)
 	}
@@ -144,6 +182,7 @@ func TestDebianPackage(t *testing.T) {
 	if c.run("systemctl", "show", "--property=MainPID", "lockd") == process {
 		t.Error("the node was not restarted by an upgrade")
 	}
+	c.awaitReady("http://127.0.0.1:8080")
 	if got := c.request(lock); !strings.Contains(got, `"held":true`) {
 		t.Error("after an upgrade:", got)
 	}
@@ -163,7 +202,7 @@ func TestDebianPackage(t *testing.T) {
 	// node starts again after root has made a token for it.
 	c.run("dpkg", "--install", "/lockd.deb")
 	c.run("sh", "-c", "echo 'cluster: {n1: 127.0.0.1:7080, n2: 127.0.0.1:7081, n3: 127.0.0.1:7082}' >>/etc/lockd/lockd.yaml")
-	c.run("timeout", "30", "systemctl", "start", "lockd")
+	c.run("timeout", fmt.Sprint(patience.Seconds()), "systemctl", "start", "lockd")
 	if state := c.run("systemctl", "is-active", "lockd"); state != "active" {
 		t.Error("the first of three nodes is", state)
 	}
@@ -171,6 +210,7 @@ func TestDebianPackage(t *testing.T) {
 	c.run("dpkg", "--install", "/lockd.deb")
 	c.run("sh", "-c", "echo 'secure: true' >>/etc/lockd/lockd.yaml")
 	c.run("systemctl", "start", "lockd")
+	c.awaitReady("https://127.0.0.1:8080")
 	c.run("lockd", "access", "recover", "--data-dir", "/var/lib/lockd")
 	c.run("systemctl", "restart", "lockd")
 }
