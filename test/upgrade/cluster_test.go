@@ -220,9 +220,12 @@ func (c *cluster) groups() (ids []int64) {
 func (c *cluster) namespaceOfEachGroup() map[int64]string {
 	c.t.Helper()
 	found, dataGroups := map[int64]string{}, len(c.groups())-1
-	for i := 0; len(found) < dataGroups; i++ {
-		namespace := fmt.Sprint("filler-", i)
+	tried := 0
+	proc.Eventually(c.t, patience, "each group has a namespace", func() bool {
+		namespace := fmt.Sprint("filler-", tried)
+		tried++
 		found[c.must(get("/v1/cluster/ring?namespace="+namespace)).NumberField("group")] = namespace
-	}
+		return len(found) == dataGroups
+	})
 	return found
 }

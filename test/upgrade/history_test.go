@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -233,6 +234,8 @@ func (h *history) moveNamespaces(c *cluster) {
 	add.IdempotencyKey = "add-group"
 	h.keyedChange = &keyedRequest{request: add, response: proc.Response{Body: object{"change": c.change(add)}}}
 	c.change(remove("/v1/cluster/groups/2"))
+	// The list of groups can lag behind the change.
+	proc.Eventually(c.t, patience, "group 2 is no longer listed", func() bool { return !slices.Contains(c.groups(), 2) })
 }
 
 // lockDelay is the longest lock-delay that a lease can have.
