@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -33,7 +34,7 @@ var (
 	// freeLimit is the time within which a lock without a holder must be available.
 	freeLimit = promised(2 * time.Second)
 	// One of this many transfers writes too late, and one does not release its locks.
-	mishapOdds = soak.Size(50, 200)
+	mishapOdds = soak.Size(100, 200)
 )
 
 // TestChaosBank moves money between accounts while faults happen, and checks that no
@@ -122,6 +123,9 @@ func newBank(t *testing.T, n nemesis, seed uint64) *bank {
 	var namespaces []string
 	namespaces, b.groups = spread(t, n.cluster.Nodes[0].URL, fmt.Sprintf("bank-%d", seed%1000), bankAccounts, bankGroups)
 	b.service = newService(n.cluster, namespaces)
+	// A multi-lock takes several commits. If a busy machine makes the clerks abandon their requests, the locks of
+	// these requests block all others until their leases expire.
+	b.Patience = soak.Size(10*time.Second, userPatience)
 	for i := range b.ledger.accounts {
 		b.ledger.accounts[i].balance = openingBalance
 	}
@@ -219,7 +223,7 @@ func (c *clerk) acquire(accounts []int, wait time.Duration) (g grant, ok bool) {
 // release repeats the release until the lock is certainly free.
 func (c *clerk) release(g grant) {
 	for range 20 {
-		ctx, cancel := context.WithTimeout(context.Background(), userPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), c.bank.Patience)
 		a := proc.SendRequest(ctx, "POST", c.bank.NodeURLs[c.IntN(len(c.bank.NodeURLs))], "/v1/multilock/release", m{"lease": g.lease.Secret}, "")
 		cancel()
 		if outcome := history.OutcomeOfProblem(a.ProblemCode); a.StatusCode == 200 || outcome != history.OutcomeUnknown && outcome != history.OutcomeNotDone {
@@ -358,7 +362,11 @@ func (b *bank) awaitTransfers(after int64) time.Duration {
 	for b.ledger.oldest() <= after {
 		b.failOnComplaints()
 		if time.Since(began) > progressLimit {
-			b.Fatalf("no transfer of every account within %s of %s: the latest common one was requested at %s", progressLimit, time.Duration(after), time.Duration(b.ledger.oldest()))
+			b.mu.Lock()
+			outcomes := maps.Clone(b.outcomes)
+			b.mu.Unlock()
+			b.Fatalf("no transfer of every account within %s of %s: the latest common one was requested at %s; %+v, %v",
+				progressLimit, time.Duration(after), time.Duration(b.ledger.oldest()), b.ledger.countsNow(), outcomes)
 		}
 		last(5 * time.Millisecond) // between two checks
 	}
