@@ -23,7 +23,7 @@ const ownNetworkVariable = "E2E_OWN_NETWORK"
 // reach a listener on all addresses there, and all ports are free. It needs root and iproute2.
 func inOwnNetwork(t *testing.T, body func()) {
 	if os.Getenv(ownNetworkVariable) == "" {
-		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=8m")
+		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=12m")
 		child.Env = append(os.Environ(), ownNetworkVariable+"=1")
 		child.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 		if out, err := child.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {

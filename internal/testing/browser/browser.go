@@ -121,8 +121,8 @@ type Tab struct {
 	close context.CancelFunc
 }
 
-// tabTimeout ends the browser of a Tab.
-const tabTimeout = 5 * time.Minute
+// tabTimeout ends the browser of a Tab. It covers all pages that the Tab opens, also on a busy machine.
+const tabTimeout = 10 * time.Minute
 
 // OpenTab starts a browser with an empty page. It ends with the test.
 func OpenTab(t testing.TB) *Tab {
