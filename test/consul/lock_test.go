@@ -8,7 +8,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/consul/api"
+
+	"lockd/internal/testing/soak"
 )
+
+// noticeLimit is how soon a blocking query must report a change. Outside the soak, it only guards against hanging.
+var noticeLimit = soak.Size(patience, time.Second)
 
 // newLock returns a lock that is not yet taken. Its session outlasts the test, however late it is renewed.
 func newLock(t *testing.T, c *api.Client, options api.LockOptions) *api.Lock {
@@ -81,8 +86,8 @@ func TestLockIsHandedOver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-	case <-time.After(patience):
-		t.Fatal("the waiting client did not get the lock")
+	case <-time.After(noticeLimit):
+		t.Fatalf("the waiting client did not get the lock within %v", noticeLimit)
 	}
 	after, _, err := n.client(t).KV().Get(key, nil)
 	if err != nil || after == nil || string(after.Value) != "second" || after.LockIndex <= before.LockIndex {
@@ -124,7 +129,11 @@ func TestForcedReleaseIsNoticed(t *testing.T) {
 	n := startCluster(t, 1)[0]
 	lost := take(t, newLock(t, n.client(t), api.LockOptions{Key: "nightly"}))
 	n.post(t, "/v1/namespaces/consul/locks/nightly/force-release", `{"reason":"test"}`)
-	await(t, "the holder notices the release", func() bool { return isClosed(lost) })
+	select {
+	case <-lost:
+	case <-time.After(noticeLimit):
+		t.Errorf("the holder did not notice the release within %v", noticeLimit)
+	}
 }
 
 // A lock survives the change of a leader. While there is no leader, reads fail with 500:
