@@ -54,6 +54,13 @@ func (f *fakeService) AccessPolicy(context.Context) (*access.Policy, error) {
 	return f.policy, f.policyErr
 }
 
+// setPolicyErr is for a server that is running: its guard reads the policy in the background.
+func (f *fakeService) setPolicyErr(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.policyErr = err
+}
+
 var openPolicy = &access.Policy{Open: true}
 
 // fakeToken is in adminPolicy.

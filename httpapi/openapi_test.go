@@ -294,9 +294,9 @@ func answers(t *testing.T, d *document, rt *route, e example) (statuses []int) {
 	ask(n, e.path, e.body, "Origin", "http://evil.example")
 	if rt.needs != needsNothing {
 		ask(n, e.path, e.body, "Authorization", "Bearer lockd_nonsense")
-		svc.policyErr = failures[503]
+		svc.setPolicyErr(failures[503])
 		ask(n, e.path, e.body)
-		svc.policyErr = nil
+		svc.setPolicyErr(nil)
 	}
 	if !rt.checksOwnQuery {
 		separator := "?"
