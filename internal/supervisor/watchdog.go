@@ -64,9 +64,8 @@ func Watch(report func(text string)) (status int, err error) {
 		defer reclaimTerminal()
 	}
 	for {
-		remaining := w.permission.remaining()
-		if remaining <= 0 {
-			w.kill()
+		pause, isKilled := w.killIfDue(w.permission.remaining())
+		if isKilled {
 			return StatusExpired, nil
 		}
 		select {
@@ -80,7 +79,7 @@ func Watch(report func(text string)) (status int, err error) {
 			if _, err := w.forward.Write(encodeSignal(s.(syscall.Signal), hasTerminal())); err != nil {
 				report(fmt.Sprintf("the signal %v was not forwarded: %v", s, err))
 			}
-		case <-time.After(min(remaining, checkInterval)):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -90,6 +89,15 @@ type watchdog struct {
 	*descendants
 	permission permission
 	forward    *os.File // takes signals for the command; closed when this process ends
+}
+
+// killIfDue kills all processes if the permission is over. Otherwise it returns how long there is nothing to do.
+func (w *watchdog) killIfDue(remaining time.Duration) (pause time.Duration, isKilled bool) {
+	if remaining <= 0 {
+		w.kill()
+		return 0, true
+	}
+	return min(remaining, checkInterval), false
 }
 
 func startSupervisor(report func(string)) (*watchdog, error) {
