@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/consul/api"
+
+	"lockd/internal/testing/soak"
 )
 
 // startWithLeaderFirst starts three nodes, and returns the leader of the keys first.
@@ -78,7 +80,8 @@ func TestHolderFollowsTheNewLeader(t *testing.T) {
 	outage := time.Since(cutOff)
 	watchHeldKey(t, n, "nightly", 5*time.Second) // longer than a query stays open without a confirmation
 	if isClosed(lost) {
-		if outage <= toleratedOutage {
+		// The soak has a quiet machine, so there a slow election is a fault too.
+		if outage <= toleratedOutage || soak.Enabled() {
 			t.Fatalf("a change of the leader within %v made the holder give up", outage)
 		}
 		t.Logf("the machine is so slow that the holder was right to give up: the election took %v", outage)

@@ -12,6 +12,7 @@ import (
 
 	"lockd/client"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
 )
 
 // state describes each lock, lease and access token in the fields that all versions have. Its keys are paths.
@@ -146,7 +147,8 @@ func (h *history) requireLockDelay(c *cluster) {
 	response.RequireStatus(c.t, 409)
 }
 
-// maxKeyAge leaves a retry half a minute to arrive within the two minutes for which lockd remembers a key.
+// maxKeyAge leaves a retry half a minute to arrive within the two minutes for which lockd remembers a key. Older
+// keys are not checked, except in the soak, which has a quiet machine.
 const maxKeyAge = 90 * time.Second
 
 // requireKeys retries each request with an idempotency key.
@@ -157,7 +159,7 @@ func (h *history) requireKeys(c *cluster) {
 			describeAll(r.Body["grants"], "namespace", "lock", "token"))
 	}
 	for _, k := range h.keyed {
-		if time.Since(k.sent) > maxKeyAge {
+		if time.Since(k.sent) > maxKeyAge && !soak.Enabled() {
 			c.t.Logf("the machine is so slow that the key %s may have expired", k.request.IdempotencyKey)
 			continue
 		}
