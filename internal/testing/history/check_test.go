@@ -198,6 +198,9 @@ func TestBadHistories(t *testing.T) {
 		{"granted after its wait has timed out", "R13", []Operation{waits(refused(0, 10)), event(30, EventAcquired, "refused", 1)}},
 		{"answered as not done, but granted", "S6", []Operation{on(0, 10, Operation{Kind: KindAcquire, Outcome: OutcomeNotDone, Owner: "a", IsOneShot: true}), read(20, 30, 1, held("a", 1))}},
 		{"grant without an acquire", "R13", []Operation{read(20, 30, 1, held("a", 1))}},
+		{"a one-shot acquire with a lost answer does not explain a grant to an older lease", "R13", []Operation{
+			during(0, 5, Operation{Kind: KindCreate, Outcome: OutcomeDone, Namespace: "jobs", Lease: "a"}),
+			lost(10, ""), read(30, 40, 1, held("a", 1))}},
 		{"release without a request", "S3", []Operation{got(0, 10, "a", 1), event(30, EventReleased, "a", 1)}},
 		{"release refused to the holder", "S6", []Operation{got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeNotHolder), read(40, 50, 1, held("a", 1))}},
 		{"release with a wrong token ends the grant", "S6", []Operation{got(0, 10, "a", 2), release(20, 30, "a", 1, OutcomeNotHolder), read(40, 50, 2)}},

@@ -4,10 +4,15 @@ package sim
 // another run after each change of the code, so each test sets up its case directly.
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/raft/v3/raftpb"
+
 	"lockd/consensus"
+	"lockd/consensus/storage"
+	"lockd/consensus/storage/memstore"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -155,5 +160,107 @@ func TestRunSettlesAfterALateMove(t *testing.T) {
 		if (err == nil) != hasLateMove {
 			t.Errorf("with a late move: %v; got %v", hasLateMove, err)
 		}
+	}
+}
+
+// Until a dead node is replaced, a group may lack the majority that it needs to resolve an intent.
+func TestIntentMayStayWhileADeadNodeIsAMember(t *testing.T) {
+	s := newIdleSimulation()
+	s.reference.topology = &routing.Topology{Nodes: []*shardpb.Node{{Id: 1}}} // and no machine is in service
+	keepIntentFor := func(d time.Duration) {
+		for end := s.now + d; s.now < end && s.violation == nil; {
+			s.reference.stuckIntents = map[string]bool{"a transaction on jobs/one": true}
+			s.runEventsUntil(s.now+100*time.Millisecond, nil)
+		}
+	}
+	s.checkIntentsResolved()
+	keepIntentFor(time.Minute)
+	if s.violation != nil {
+		t.Fatalf("while the dead node is a member: %v", s.violation)
+	}
+	s.reference.topology = &routing.Topology{}
+	keepIntentFor(time.Minute)
+	if s.violation == nil {
+		t.Error("the intent is not reported after the dead node was removed")
+	}
+}
+
+// No peer could detect what the only voter of a group has lost. So a disk is not reverted if a group
+// has a single voter at that time, or had one when the copy was made.
+func TestDiskOfAnOnlyVoterIsNotReverted(t *testing.T) {
+	i := slices.IndexFunc(randomFaults, func(f randomFault) bool { return f.name == "disk rollback" })
+	copyNow := randomFaults[i].begin // and revert within 8 s
+	hasRevertedDisk := func(n *simulatedNode) bool { return n.disk.newestStore != nil }
+	revertNow := func(s *Sim) { s.nodes[0].revertDisk(s.nodes[0].disk.store.CopyDurable()) }
+	for _, c := range []struct {
+		name       string
+		fault      func(*Sim)
+		voters     int // while fault runs; 3 before and after
+		isReverted bool
+	}{
+		{"copy with three voters", copyNow, 3, true},
+		{"copy with one voter", copyNow, 1, false},
+		{"revert with three voters", revertNow, 3, true},
+		{"revert with one voter", revertNow, 1, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			isReverted := false
+			_, err := Run(Config{
+				Seed: 1, FaultDuration: 14 * time.Second, WithoutFaults: true,
+				NodeCount: 3, GroupCount: 1, ClientCount: 1,
+				clientScript: func(client *simulatedClient) {
+					s := client.sim
+					client.Sleep(5 * time.Second) // the groups have leaders by then
+					status := &s.leaderOf(1).hostedGroups[1].status
+					voters := status.Voters
+					status.Voters = voters[:c.voters]
+					c.fault(s)
+					status.Voters = voters
+					for s.healedAt == 0 && !isReverted {
+						isReverted = slices.ContainsFunc(s.nodes, hasRevertedDisk)
+						client.Sleep(50 * time.Millisecond)
+					}
+					client.lookUntilHealed()
+				},
+			})
+			if err != nil || isReverted != c.isReverted {
+				t.Errorf("a disk was reverted: %v, want %v; error: %v", isReverted, c.isReverted, err)
+			}
+		})
+	}
+}
+
+// A learner can be promoted for entries that it acknowledged before its disk was reverted.
+func TestNewVoterIsCheckedAgainstItsNewestDisk(t *testing.T) {
+	withLog := memstore.New()
+	writes := []storage.GroupWrite{{Group: 1, Entries: []raftpb.Entry{{Index: 1, Term: 1}}}}
+	if err := withLog.Write(writes, true); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name        string
+		disk        simulatedDisk
+		isViolation bool
+	}{
+		{"no log", simulatedDisk{store: memstore.New()}, true},
+		{"a log before the revert", simulatedDisk{store: memstore.New(), newestStore: withLog}, false},
+		{"no log before the revert", simulatedDisk{store: memstore.New(), newestStore: memstore.New()}, true},
+	} {
+		s := newIdleSimulation()
+		s.network.sim = s
+		s.nodes = []*simulatedNode{{sim: s, id: 1}, {sim: s, id: 2, disk: c.disk}}
+		leader := &replicaShell{node: s.nodes[0], id: 1}
+		leader.checkNewVoter(2)
+		if (s.violation != nil) != c.isViolation {
+			t.Errorf("%s: violation: %v, want one: %v", c.name, s.violation, c.isViolation)
+		}
+	}
+}
+
+// The checker would take an owner that two requests share for the name of one of them.
+func TestSharedOwnerOfAHolderIsNotRecorded(t *testing.T) {
+	view := &leasepb.LockView{Holders: []*leasepb.Holder{{Owner: "a"}, {Owner: "b-twice"}}}
+	if holders := toHistoryHolders(view); holders[0].Owner != "a" || holders[1].Owner != "" {
+		t.Errorf("recorded %v", holders)
 	}
 }
