@@ -177,7 +177,9 @@ func TestTwoProcessesUseOneInvitation(t *testing.T) {
 				}()
 			}
 			a, b := <-refusals, <-refusals
-			if refusal := cmp.Or(a, b); a != nil && b != nil || refusal == nil || !strings.Contains(refusal.Error(), "the invitation was used or has expired: make another one with lockd access invite ") {
+			const want = "the invitation was used or has expired: make another one with lockd access invite "
+			refusal := cmp.Or(a, b)
+			if a != nil && b != nil || refusal == nil || !strings.Contains(refusal.Error(), want) {
 				t.Errorf("%v: %v and %v", names, a, b)
 			}
 			awaitTopologyThat(t, []*Node{first}, "one with two nodes", func(t *routing.Topology) bool { return len(t.Nodes) == 2 })
@@ -334,7 +336,8 @@ func testInvitationIsSentToItsClusterOnly(t *testing.T) {
 			t.Errorf("%s: the log does not contain %q: %s", tt.name, tt.logged, log.String())
 		}
 		r.mu.Lock()
-		if received := r.received.Bytes(); len(received) == 0 || bytes.Contains(received, []byte(secret)) || bytes.Contains(received, []byte("HTTP/2")) {
+		received := r.received.Bytes()
+		if len(received) == 0 || bytes.Contains(received, []byte(secret)) || bytes.Contains(received, []byte("HTTP/2")) {
 			t.Errorf("%s: the server got %q", tt.name, received)
 		}
 		r.mu.Unlock()

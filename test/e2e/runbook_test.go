@@ -61,7 +61,8 @@ var runbookFaults = map[string]func(*testing.T, *proc.Cluster){
 
 func newLease(t *testing.T, c *proc.Cluster, owner string) string {
 	t.Helper()
-	return proc.PostJSON(c.Nodes[0].URL, "/v1/leases", m{"namespace": "jobs", "ttl": "10m", "owner": owner}).RequireStatus(t, 201).StringField("lease")
+	request := m{"namespace": "jobs", "ttl": "10m", "owner": owner}
+	return proc.PostJSON(c.Nodes[0].URL, "/v1/leases", request).RequireStatus(t, 201).StringField("lease")
 }
 
 // hold takes a lock of the namespace jobs with a new lease, and returns the lease.

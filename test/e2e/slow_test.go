@@ -79,7 +79,9 @@ func TestTLSCertificatesAreReplacedUnderLoad(t *testing.T) {
 	}
 	c.authority.IssueFiles(filepath.Join(t.TempDir(), "other.pem"), c.keyFile, testca.Request{}) // the key of another certificate
 	for _, n := range c.Nodes {
-		proc.Eventually(t, proc.Patience, n.Name+" has logged the wrong key", func() bool { return len(n.OutputLines("keeps the old certificate")) > 0 })
+		proc.Eventually(t, proc.Patience, n.Name+" has logged the wrong key", func() bool {
+			return len(n.OutputLines("keeps the old certificate")) > 0
+		})
 		if name := c.servedName(n); name != "first" {
 			t.Errorf("%s serves the certificate %s", n.Name, name)
 		}
@@ -242,7 +244,10 @@ func TestRevocationUnderLoad(t *testing.T) {
 			return s.askAsAdmin(n, get(lockPath("jobs", lock))).NumberField("queue_length") == 1
 		})
 	}
-	proc.Eventually(t, proc.Patience, "all nodes accept the token", func() bool { accepting, _ := l.counts(); return accepting == len(s.Nodes) })
+	proc.Eventually(t, proc.Patience, "all nodes accept the token", func() bool {
+		accepting, _ := l.counts()
+		return accepting == len(s.Nodes)
+	})
 
 	answer := proc.SendAs(ctx, s.adminToken, s.Nodes[1].URL, lockclient.Request{Method: "DELETE", Path: "/v1/access/tokens/" + id}).RequireStatus(t, 200)
 	revokedAt = time.Now()
@@ -252,7 +257,10 @@ func TestRevocationUnderLoad(t *testing.T) {
 	if len(listed) != len(s.Nodes) {
 		t.Errorf("the token is refused by %v only", listed)
 	}
-	proc.Eventually(t, proc.Patience, "all nodes refuse the token", func() bool { _, refusing := l.counts(); return refusing == len(s.Nodes) })
+	proc.Eventually(t, proc.Patience, "all nodes refuse the token", func() bool {
+		_, refusing := l.counts()
+		return refusing == len(s.Nodes)
+	})
 	waits.Wait()
 	successors.Wait()
 	stop()

@@ -35,7 +35,9 @@ func TestQueueEntryOfADisconnectedClientIsRemoved(t *testing.T) {
 		ctx, leave := context.WithCancel(t.Context())
 		waitInQueue(t, ctx, n, c.Nodes[0], "busy", 1)
 		leave()
-		proc.Eventually(t, promised(time.Second), "the queue entry of a disconnected client is removed", func() bool { return queueLength(n.URL, "jobs", "busy") == 0 })
+		proc.Eventually(t, promised(time.Second), "the queue entry of a disconnected client is removed", func() bool {
+			return queueLength(n.URL, "jobs", "busy") == 0
+		})
 	}
 	proc.PostJSON(c.Nodes[1].URL, releasePath("jobs", "busy"), m{"lease": held.StringField("lease")}).RequireStatus(t, 200)
 }
@@ -50,7 +52,9 @@ func TestQueueEntryOfAKilledNodeIsRemoved(t *testing.T) {
 	waitInQueue(t, t.Context(), dying, leader, "busy", 1)
 	survivor := waitInQueue(t, t.Context(), leader, leader, "busy", 2)
 	dying.Kill()
-	proc.Eventually(t, promised(2*time.Second), "the queue entry of a killed node's client is removed", func() bool { return queueLength(leader.URL, "jobs", "busy") == 1 })
+	proc.Eventually(t, promised(2*time.Second), "the queue entry of a killed node's client is removed", func() bool {
+		return queueLength(leader.URL, "jobs", "busy") == 1
+	})
 	proc.PostJSON(leader.URL, releasePath("jobs", "busy"), m{"lease": held.StringField("lease")}).RequireStatus(t, 200)
 	got := (<-survivor).RequireStatus(t, 200)
 	view := proc.GetJSON(leader.URL, lockPath("jobs", "busy"))
@@ -69,7 +73,9 @@ func TestQueueKeepsItsOrderWhenTheLeaderDies(t *testing.T) {
 	first := waitInQueue(t, t.Context(), others[0], others[0], "busy", 1)
 	second := waitInQueue(t, t.Context(), others[1], others[0], "busy", 2)
 	leader.Kill()
-	proc.Eventually(t, proc.Patience, "another leader shows both waiters", func() bool { return queueLength(others[0].URL, "jobs", "busy") == 2 })
+	proc.Eventually(t, proc.Patience, "another leader shows both waiters", func() bool {
+		return queueLength(others[0].URL, "jobs", "busy") == 2
+	})
 	retry(t, func() proc.Response {
 		return proc.PostJSON(others[1].URL, releasePath("jobs", "busy"), m{"lease": held.StringField("lease")})
 	})

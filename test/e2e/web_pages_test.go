@@ -53,7 +53,9 @@ const updateNow = "document.dispatchEvent(new Event('visibilitychange')); ''"
 func update(t *testing.T, tab *browser.Tab) {
 	t.Helper()
 	tab.Eval("document.getElementById('main').dataset.old = 'yes'; " + updateNow)
-	proc.Eventually(t, proc.Patience, "the page is updated", func() bool { return tab.Eval("document.getElementById('main').dataset.old || ''") == "" })
+	proc.Eventually(t, proc.Patience, "the page is updated", func() bool {
+		return tab.Eval("document.getElementById('main').dataset.old || ''") == ""
+	})
 }
 
 // Somebody finds the longest wait and takes the lock away, with the keyboard alone and with or without

@@ -343,11 +343,15 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		w.noteTimerChange(r, &o.Timers[i])
 	}
 	for _, c := range cmd.GetCheckpointTimers().GetLeases() {
-		w.noteCheckpoint(r, lease.TimerID{Kind: lease.TimerLease, Lease: lease.IDFromBytes(c.Lease)}, time.Duration(c.RemainingMs)*time.Millisecond)
+		timer := lease.TimerID{Kind: lease.TimerLease, Lease: lease.IDFromBytes(c.Lease)}
+		w.noteCheckpoint(r, timer, time.Duration(c.RemainingMs)*time.Millisecond)
 	}
 	for _, c := range cmd.GetCheckpointTimers().GetLockDelays() {
 		lock := c.LockDelay.Lock
-		w.noteCheckpoint(r, lease.TimerID{Kind: lease.TimerLockDelay, Namespace: lock.Namespace, Lock: lock.Lock, Number: c.LockDelay.Index}, time.Duration(c.RemainingMs)*time.Millisecond)
+		timer := lease.TimerID{
+			Kind: lease.TimerLockDelay, Namespace: lock.Namespace, Lock: lock.Lock, Number: c.LockDelay.Index,
+		}
+		w.noteCheckpoint(r, timer, time.Duration(c.RemainingMs)*time.Millisecond)
 	}
 	if len(o.Events) == 0 {
 		switch {
