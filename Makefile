@@ -1,4 +1,4 @@
-# The build tags of tests; docs/testing.md describes them.
+# The build tags of tests; docs/design/testing.md describes them.
 TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd
 
 # The Go modules. Suites with dependencies of their own have their own.
@@ -6,13 +6,18 @@ MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS selects steps of ci and soak.
 
-.PHONY: run test lint lint-scripts ci soak sim lifetime
+.PHONY: run test docs lint lint-scripts ci soak sim lifetime
 
 run:
 	go run ./cmd/lockd
 
 test:
 	go test ./...
+
+# Writes the generated tables of the manual. One package at a time, because several can write to one page.
+docs:
+	UPDATE_DOCS=1 go test -p 1 -count=1 -run ^TestGenerated $$(grep -rl --include='*_test.go' '^func TestGenerated' . | \
+		xargs dirname | sort -u)
 
 lint:
 	@files=$$(gofmt -l .) && test -z "$$files" || { echo "not formatted: $$files"; exit 1; }
