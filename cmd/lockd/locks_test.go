@@ -25,10 +25,10 @@ import (
 // varyingText matches what differs between two runs of the same command.
 var varyingText = regexp.MustCompile(`[0-9a-v]{32}|[0-9.]+(ms|s|m)?| {2,}`)
 
-// TestRunPage runs the commands in docs/run.md and compares their output.
+// TestRunPage runs the commands in docs/command-line.md and compares their output.
 func TestRunPage(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/run.md")
+	page, err := os.ReadFile("../../docs/command-line.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@
 // a shardLeader has the timers, the waiting requests, and both sides of transactions over several
 // groups. On every replica, an EventFeed has the recent events.
 //
-// Rules kept here; docs/protocol.md explains those with an R:
+// Rules kept here; docs/design/protocol.md explains those with an R:
 //  1. Only a leader measures time. A timer starts in full with the leader's term, or with
 //     the move that brings it, and ends by an entry of that term (R-time).
 //  2. A keepalive is answered only if the lease is alive after the leadership was

@@ -31,7 +31,7 @@ import (
 // Transactions cannot deadlock. A walk waits only in a namespace that is greater than all
 // those in which it has intents, so a cycle of waiting walks is impossible. Within a
 // namespace, all locks of a transaction are reserved together, in the order of arrival. The
-// longer a transaction has lasted, the longer its walks may wait. docs/transactions.md
+// longer a transaction has lasted, the longer its walks may wait. docs/design/transactions.md
 // describes the limits.
 const (
 	// minWalkPatience is the minimum time for which a walk with intents may wait in a namespace.

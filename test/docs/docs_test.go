@@ -15,7 +15,7 @@ import (
 	"unicode"
 )
 
-const protocol = "docs/protocol.md"
+const protocol = "docs/design/protocol.md"
 
 // repository has the text files of the repository by path, and the names of its directories.
 type repository struct {
@@ -105,7 +105,7 @@ func isProduct(name string) bool {
 		!strings.HasPrefix(name, "internal/") && !strings.HasPrefix(name, "test/") && !strings.HasPrefix(name, "docs/")
 }
 
-// Every rule that a file cites has an entry in docs/protocol.md, and the code that keeps a rule cites it.
+// Every rule that a file cites has an entry in docs/design/protocol.md, and the code that keeps a rule cites it.
 func TestRulesHaveEntries(t *testing.T) {
 	r := readRepository(t)
 	entries := make(map[string]bool) // whether the product's code cites it

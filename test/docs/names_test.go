@@ -14,7 +14,7 @@ import (
 func readDocuments(t *testing.T) map[string]string {
 	t.Helper()
 	documents := make(map[string]string)
-	for _, pattern := range []string{"*.md", "docs/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/design/*.md"} {
 		paths, err := fs.Glob(os.DirFS("../.."), pattern)
 		if err != nil {
 			t.Fatal(err)
@@ -32,7 +32,7 @@ func readDocuments(t *testing.T) map[string]string {
 
 var (
 	inlineCode = regexp.MustCompile("`([^`\n]+)`")
-	sourcePath = regexp.MustCompile(`^(api|bench|client|cmd|consensus|consulapi|deploy|docs|httpapi|internal|lease|metrics|sharding)(/[\w.-]+)+$`)
+	sourcePath = regexp.MustCompile(`^(api|bench|client|cmd|consensus|consulapi|deploy|docs|httpapi|internal|lease|metrics|sharding|test)(/[\w.-]+)+$`)
 	testName   = regexp.MustCompile(`^Test[A-Z]\w*$`)
 	testFunc   = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 )

@@ -57,17 +57,17 @@ func restoreSurvivors(t *testing.T, nodes []*proc.Node, args ...string) (url, ou
 	return proc.StartCluster(t, proc.Options{NodeCount: 1, DataDir: func(int) string { return dir }}).Nodes[0].URL, output
 }
 
-// operationsCommand returns the arguments of a command of lockd that docs/operations.md shows,
+// operationsCommand returns the arguments of a command of lockd that docs/recovery.md shows,
 // with the values of the test.
 func operationsCommand(t *testing.T, begins string, values map[string]string) []string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/operations.md")
+	text, err := os.ReadFile("../../docs/recovery.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rest, found := strings.Cut(string(text), "\n./lockd "+begins)
 	if !found {
-		t.Fatalf("docs/operations.md does not show lockd %s", begins)
+		t.Fatalf("docs/recovery.md does not show lockd %s", begins)
 	}
 	line, _, _ := strings.Cut(rest, "\n")
 	args := strings.Fields(begins + line)

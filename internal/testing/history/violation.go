@@ -13,7 +13,7 @@ var ErrUndecided = errors.New("the search took too long")
 // Violation is a broken promise of lockd, with the operations that show it.
 type Violation struct {
 	Namespace, Lock string // Lock is "" for a lease or a whole namespace
-	// Rule is the promise or rule of docs/protocol.md, such as S1 or R8.
+	// Rule is the promise or rule of docs/design/protocol.md, such as S1 or R8.
 	Rule        string
 	Description string
 	Operations  []Operation
