@@ -1,0 +1,34 @@
+//go:build curl
+
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+// runAgainstNewNode runs blocks in one shell. A new node stands for the one at the default address.
+func runAgainstNewNode(t *testing.T, blocks []*manual.Block) {
+	t.Helper()
+	url := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0].URL
+	shell := manual.NewShell(t, proc.BuildBinary(t), "LOCKD_ADDR="+url)
+	shell.Rewrite = strings.NewReplacer("http://127.0.0.1:8080", url).Replace
+	for _, b := range blocks {
+		if b.IsShell() {
+			shell.Run(b)
+		}
+	}
+}
+
+func TestAPIPage(t *testing.T) {
+	t.Parallel()
+	runAgainstNewNode(t, manual.Blocks(t, "docs/api.md", ""))
+}
+
+func TestWritingAClientPage(t *testing.T) {
+	t.Parallel()
+	runAgainstNewNode(t, manual.Blocks(t, "docs/writing-a-client.md", ""))
+}
