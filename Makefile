@@ -4,7 +4,7 @@ TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,s
 # The Go modules. Suites with dependencies of their own have their own.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
 
-# FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS selects steps of ci and soak.
+# FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 
 .PHONY: run test docs lint lint-scripts ci soak sim lifetime
 

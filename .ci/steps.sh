@@ -13,7 +13,10 @@ trap 'rm -rf "$logs"' EXIT
 check_steps() {
   local name
   for name in "$@"; do
-    if [[ " ${all_steps[*]:?} " != *" $name "* ]]; then
+    if [[ $name = -h || $name = --help ]]; then
+      printf 'usage: %s [step...]\nThe steps are: %s\n' "$0" "${all_steps[*]:?}"
+      exit 0
+    elif [[ " ${all_steps[*]:?} " != *" $name "* ]]; then
       printf 'usage: %s [step...]\nThere is no step "%s". The steps are: %s\n' "$0" "$name" "${all_steps[*]}" >&2
       exit 2
     fi

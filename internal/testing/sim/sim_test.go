@@ -81,7 +81,9 @@ func TestSeeds(t *testing.T) {
 		virtual += r.VirtualDuration
 		real += r.RealDuration
 	}
-	t.Logf("%d runs, %.1f simulated hours, %.0f times real time", runs, virtual.Hours(), float64(virtual)/float64(real))
+	if runs > 0 {
+		t.Logf("%d runs, %.1f simulated hours, %.0f times real time", runs, virtual.Hours(), float64(virtual)/float64(real))
+	}
 	for _, counter := range slices.Sorted(maps.Keys(total)) {
 		t.Logf("%8d %s", total[counter], counter)
 	}
@@ -175,7 +177,8 @@ func report(t *testing.T, r *Report, err error) {
 	if dirErr != nil {
 		t.Fatal(err, dirErr)
 	}
-	t.Errorf("%v\nagain, with a trace: go test ./internal/testing/sim -run 'TestSeeds' -sim.seed %d -sim.runs 1 -sim.duration %s -sim.trace trace.txt\nhistory: %s",
+	t.Errorf("%v\nagain, with a trace: go test ./internal/testing/sim -run 'TestSeeds' "+
+		"-sim.seed %d -sim.runs 1 -sim.duration %s -sim.trace /tmp/trace.txt\nhistory: %s",
 		err, r.Seed, *durationFlag, dir)
 	f, fileErr := os.Create(filepath.Join(dir, "history.json"))
 	if fileErr == nil {
