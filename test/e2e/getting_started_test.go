@@ -1,0 +1,125 @@
+//go:build curl
+
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+// guideMachine is a machine of docs/getting-started.md: a shell in a home directory, with its own /usr/local/bin.
+type guideMachine struct {
+	*manual.Shell
+	home, bin string
+}
+
+// newGuideMachine returns a machine with a copy of the binary in its home directory. replacements are pairs of text in
+// the page and text in the test.
+func newGuideMachine(t *testing.T, binary string, replacements ...string) *guideMachine {
+	t.Helper()
+	m := &guideMachine{home: t.TempDir(), bin: t.TempDir()}
+	// This PATH has only the lockd that the page installs.
+	m.Shell = manual.NewShell(t, binary, "HOME="+m.home, "PATH="+m.bin+":/usr/bin:/bin")
+	m.Rewrite = strings.NewReplacer(append(replacements, "sudo ", "", "/usr/local/bin", m.bin)...).Replace
+	m.Script(fmt.Sprintf("cd; cp '%s' .", binary))
+	return m
+}
+
+// runAsCron runs the command of a crontab line as cron does: with sh, in the home directory, with a bare environment.
+func (m *guideMachine) runAsCron(t *testing.T, line string) string {
+	t.Helper()
+	const scheduleFields = 5
+	if strings.Contains(line, "%") {
+		t.Fatalf("cron turns %% into a newline: %s", line)
+	}
+	cmd := exec.Command("/bin/sh", "-c", strings.SplitN(m.Rewrite(line), " ", scheduleFields+1)[scheduleFields])
+	cmd.Dir, cmd.Env = m.home, []string{"HOME=" + m.home, "LOGNAME=user", "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("the cron job: %v\n%s", err, output)
+	}
+	return string(output)
+}
+
+// The guide leads from a checkout to three secured nodes, and a job that one of two hosts runs while a node is down.
+func TestGettingStarted(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/getting-started.md", "")
+	next := func() *manual.Block {
+		b := blocks[0]
+		blocks = blocks[1:]
+		return b
+	}
+
+	binary := filepath.Join(t.TempDir(), "lockd")
+	checkout := manual.NewShell(t, binary)
+	// With -trimpath, the build shares its cache with those of the image and the package.
+	checkout.Rewrite = strings.NewReplacer("-o lockd", "-trimpath -o "+binary).Replace
+	checkout.Script("cd '" + manual.Root(t) + "'")
+	checkout.Run(next())
+
+	var addresses, listen []string
+	for i := 1; i <= 3; i++ {
+		onMachine := func() string {
+			_, port, _ := strings.Cut(proc.FreeAddress(t), ":")
+			return net.JoinHostPort(fmt.Sprint("127.0.0.", i), port)
+		}
+		rest, peer := onMachine(), onMachine()
+		listen = append(listen, rest)
+		addresses = append(addresses, fmt.Sprintf("10.0.0.%d:8080", i), rest, fmt.Sprintf("10.0.0.%d:7080", i), peer)
+	}
+	install := next()
+	newMachine := func(replacements ...string) *guideMachine {
+		m := newGuideMachine(t, binary, append(replacements, addresses...)...)
+		m.Run(install)
+		return m
+	}
+
+	n1 := newMachine("--listen :8080 --peer-listen 10.0.0.1:7080",
+		"--listen "+listen[0]+" --peer-listen "+addresses[3])
+	n1.Run(next())
+	n1.Script("export LOCKD_ADDR=" + listen[0]) // in place of the default port
+	n1.Script("until lockd health --secure --listen " + listen[0] + "; do kill -0 $!; sleep 0.1; done")
+	invitation := regexp.MustCompile(`lockdj_\S+`).FindString(n1.Run(next()))
+	for _, rest := range listen[1:] {
+		newMachine("--listen :8080", "--listen "+rest, "lockdj_…", invitation).Run(next())
+	}
+	status := next()
+	proc.Eventually(t, proc.Patience, "the cluster tolerates a failure", func() bool {
+		return strings.Contains(n1.Run(status), "tolerates the failure of 1 node")
+	})
+	n1.Run(next())
+
+	check, crontab := next(), next().Text()
+	var hosts []*guideMachine
+	for range 2 {
+		host := newMachine()
+		host.Script("cp -r '" + n1.home + "/lockd-client' .")
+		host.Run(check)
+		if err := os.WriteFile(host.bin+"/report", []byte("#!/bin/sh\necho reported\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		hosts = append(hosts, host)
+	}
+	refusal, _ := hosts[0].Script("if lockd run jobs/other -- true 2>&1; then false; fi")
+	if !strings.Contains(refusal, "lock:jobs/other") {
+		t.Errorf("another lock is not refused for its missing rule: %s", refusal)
+	}
+
+	n1.Script("kill -KILL $!")
+	if output := hosts[0].runAsCron(t, crontab); !strings.Contains(output, "reported") {
+		t.Errorf("the first host did not run the job: %q", output)
+	}
+	if output := hosts[1].runAsCron(t, crontab); output != "" {
+		t.Errorf("the second host ran the job, or makes cron send mail: %q", output)
+	}
+}
