@@ -135,48 +135,80 @@ func defaultConfig() Config {
 }
 
 // bindFlags defines the flags of all fields, and that of the file. Their usage texts are also the
-// table in docs/configuration.md. The present values of c become the defaults.
+// table in docs/configuration.md. The current values of c become the defaults.
 func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Name, "name", c.Name, "this node's `name`, unique in the cluster")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "`directory` of this node's data")
-	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen, "REST `address`")
-	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen, "`address` for the other nodes")
-	f.StringVar(&c.Addrs.ConsulListen, "consul-listen", c.Addrs.ConsulListen, "`address` for programs that take locks through Consul, such as 127.0.0.1:8500; default: none")
-	f.StringVar(&c.ConsulNamespace, "consul-namespace", c.ConsulNamespace, "`namespace` of the locks of these programs, the same on all nodes")
-	f.StringVar(&c.Addrs.AdvertiseListen, "advertise-listen", c.Addrs.AdvertiseListen, "REST `address` as seen from outside; default: the host of the peer address if --listen is for all hosts, else --listen")
-	f.StringVar(&c.Addrs.AdvertisePeer, "advertise-peer", c.Addrs.AdvertisePeer, "peer `address` as seen by the other nodes; default: this node's in --cluster, else --peer-listen")
-	f.Var(&c.Cluster.Nodes, "cluster", "the first `nodes` of a new cluster and their peer addresses, n1=host:port,n2=…; default: this node alone; stored membership wins")
-	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs, "peer `addresses` of a running cluster that this node joins, host:port,…; one that answers is enough; stored membership wins")
-	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount, "`number` of data groups of a new cluster")
-	f.IntVar(&c.Cluster.ReplicationFactor, "replicas", c.Cluster.ReplicationFactor, "`number` of replicas of each group of a new cluster, each on another node; while there are fewer nodes, one on each; 1, 3 or 5 of them vote")
-	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter, "`time` after which the replicas of a node that does not answer go to other nodes; it gets new ones when it returns; 0: never")
-	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between two heartbeats of a leader")
-	f.DurationVar(&c.ElectionTimeout, "election", c.ElectionTimeout, "shortest `time` without a leader before an election, a multiple of the heartbeat; the longest is twice that")
-	f.Var(&c.SnapshotBytes, "snapshot-after", "`size` of a group's log (bytes, KiB, MiB, GiB) after which a snapshot replaces it")
-	f.Var(&c.Quotas.GroupBytes, "max-group-bytes", "memory `size` of a group's leases and locks at which new ones are refused; 0: a sixteenth of the memory of the machine or container")
-	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases, "`number` of leases that callers with the same name may have in each group; 0: any")
-	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits, "`number` of requests of callers with the same name that may wait at this node; 0: any")
-	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate, "`number` of requests per second that callers with the same name may send to this node, without renewals and releases; 0: any")
-	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts, "`names` that browsers and "+
-		"backups may use for this node in Host, besides localhost, IP addresses and the host of --advertise-listen; "+
-		"a certificate from the cluster lists them too")
-	f.BoolVar(&c.Secure, "secure", c.Secure, "begin a new cluster that encrypts all connections and asks every caller for a token, or join one; the first token is in DATA-DIR/admin.token, the authority for clients in DATA-DIR/ca.pem")
-	f.BoolVar(&c.Insecure, "insecure", c.Insecure, "without encryption, also serve public addresses, and backups, access and cluster changes beyond loopback: "+
-		"everybody who can connect can read and change all locks")
-	f.StringVar(&c.Cluster.Invitation, "invitation", c.Cluster.Invitation, "`text` that lets this node join a secured cluster, once; lockd access invite prints it")
-	f.StringVar(&c.TLS.PeerCert, "peer-cert", c.TLS.PeerCert, "PEM `file` with this node's certificate for connections between nodes; they use TLS with peer-cert, peer-key and peer-ca")
+	f.StringVar(&c.Addrs.Listen, "listen", c.Addrs.Listen, "`address` to listen on for the REST API")
+	f.StringVar(&c.Addrs.PeerListen, "peer-listen", c.Addrs.PeerListen, "`address` to listen on for other nodes")
+	f.StringVar(&c.Addrs.ConsulListen, "consul-listen", c.Addrs.ConsulListen,
+		"`address` to listen on for Consul clients, such as 127.0.0.1:8500; default: none")
+	f.StringVar(&c.ConsulNamespace, "consul-namespace", c.ConsulNamespace,
+		"`namespace` for the locks of Consul clients; must be the same on all nodes")
+	f.StringVar(&c.Addrs.AdvertiseListen, "advertise-listen", c.Addrs.AdvertiseListen,
+		"REST `address` to advertise to clients; default: --listen, with the host of the peer address if it "+
+			"listens on all interfaces")
+	f.StringVar(&c.Addrs.AdvertisePeer, "advertise-peer", c.Addrs.AdvertisePeer,
+		"peer `address` to advertise to other nodes; default: this node's entry in --cluster, else --peer-listen")
+	f.Var(&c.Cluster.Nodes, "cluster",
+		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; default: this node alone")
+	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
+		"peer `addresses` of a running cluster to join, as host:port,…; one reachable node is enough")
+	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount, "`number` of data groups in a new cluster")
+	f.IntVar(&c.Cluster.ReplicationFactor, "replicas", c.Cluster.ReplicationFactor,
+		"`number` of replicas per group in a new cluster, at most one per node; 1, 3 or 5 of them vote")
+	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter,
+		"`time` after which an unreachable node's replicas move to other nodes; it gets new ones when it returns; "+
+			"0: never")
+	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between a leader's heartbeats")
+	f.DurationVar(&c.ElectionTimeout, "election", c.ElectionTimeout,
+		"election timeout: minimum `time` without a leader before an election, randomized up to twice that; a "+
+			"multiple of --heartbeat")
+	f.Var(&c.SnapshotBytes, "snapshot-after", "`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot")
+	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
+		"maximum memory `size` of a group's leases and locks, at which new ones are refused; 0: 1/16 of the "+
+			"machine's or container's memory")
+	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
+		"maximum `number` of leases per caller name in each group; 0: unlimited")
+	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits,
+		"maximum `number` of waiting requests per caller name on this node; 0: unlimited")
+	f.IntVar(&c.Quotas.CallerRate, "max-caller-rate", c.Quotas.CallerRate,
+		"maximum `number` of requests per second per caller name on this node, not counting renewals and "+
+			"releases; 0: unlimited")
+	f.StringSliceVar(&c.Addrs.AllowedHosts, "allowed-hosts", c.Addrs.AllowedHosts,
+		"host `names` that browsers and backups may use for this node, besides localhost, IP addresses and the "+
+			"host of --advertise-listen; also added to certificates that the cluster issues")
+	f.BoolVar(&c.Secure, "secure", c.Secure,
+		"create or join a cluster that uses TLS and requires access tokens; the first token is written to "+
+			"DATA-DIR/admin.token, the CA certificate to DATA-DIR/ca.pem")
+	f.BoolVar(&c.Insecure, "insecure", c.Insecure,
+		"without TLS, listen on public addresses, and allow backups, access changes and cluster changes beyond "+
+			"loopback; anyone who can connect can read and change all locks")
+	f.StringVar(&c.Cluster.Invitation, "invitation", c.Cluster.Invitation,
+		"`text` from lockd access invite that lets this node join a secured cluster")
+	f.StringVar(&c.TLS.PeerCert, "peer-cert", c.TLS.PeerCert,
+		"PEM `file` with this node's certificate for TLS between nodes; requires --peer-key and --peer-ca")
 	f.StringVar(&c.TLS.PeerKey, "peer-key", c.TLS.PeerKey, "PEM `file` with the private key of --peer-cert")
-	f.StringVar(&c.TLS.PeerCA, "peer-ca", c.TLS.PeerCA, "PEM `file` with the authorities that sign the certificates of all nodes")
-	f.StringSliceVar(&c.TLS.PeerNames, "peer-names", c.TLS.PeerNames, "`patterns` of the DNS names or URIs in the certificates of nodes, such as spiffe://prod/lockd/*; the * is the node's name; default: *")
-	f.StringVar(&c.TLS.Cert, "tls-cert", c.TLS.Cert, "PEM `file` with the certificate, and the chain to its authority, for clients; with it, the node serves HTTPS; read again when it changes")
-	f.StringVar(&c.TLS.Key, "tls-key", c.TLS.Key, "PEM `file` with the key of that certificate")
-	f.StringVar(&c.TLS.ClientCA, "client-ca", c.TLS.ClientCA, "PEM `file` with the authorities of clients' certificates; clients may show one, and need not")
-	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog, "`file` that tells who took locks away, changed the cluster, made a backup or was refused; without it, the log tells this, except refusals")
-	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces, "`namespaces` whose locks have metrics of their own, with the label namespace; each adds about 40 time series")
-	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack, "let the kernel wake threads up to 5 ms late, which saves CPU; the process executes itself once for it (Linux)")
-	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "least `level` logged: debug, info, warn or error")
-	f.StringVar(&c.LogFormat, "log-format", c.LogFormat, "`format` of logs: json, console, or auto (console on a terminal)")
-	f.String(configFlag, "", "YAML `file` with the names above as keys")
+	f.StringVar(&c.TLS.PeerCA, "peer-ca", c.TLS.PeerCA, "PEM `file` with the CAs that sign the nodes' certificates")
+	f.StringSliceVar(&c.TLS.PeerNames, "peer-names", c.TLS.PeerNames,
+		"`patterns` for the DNS names or URIs in the nodes' certificates, such as spiffe://prod/lockd/*, where * "+
+			"is the node's name; default: *")
+	f.StringVar(&c.TLS.Cert, "tls-cert", c.TLS.Cert,
+		"PEM `file` with the certificate chain for serving HTTPS; reloaded when it changes")
+	f.StringVar(&c.TLS.Key, "tls-key", c.TLS.Key, "PEM `file` with the private key of --tls-cert")
+	f.StringVar(&c.TLS.ClientCA, "client-ca", c.TLS.ClientCA,
+		"PEM `file` with the CAs for client certificates, which are optional for clients")
+	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
+		"`file` that records forced releases, cluster changes, backups and denied requests; default: the node's "+
+			"log, without denied requests")
+	f.StringSliceVar(&c.MetricsNamespaces, "metrics-namespaces", c.MetricsNamespaces,
+		"`namespaces` that get their own lock metrics, with a namespace label; each adds about 40 time series")
+	f.BoolVar(&c.TimerSlack, "timer-slack", c.TimerSlack,
+		"let the kernel wake threads up to 5 ms late to save CPU; the process re-executes itself once to set this "+
+			"(Linux)")
+	f.StringVar(&c.LogLevel, "log-level", c.LogLevel, "minimum log `level`: debug, info, warn or error")
+	f.StringVar(&c.LogFormat, "log-format", c.LogFormat, "log `format`: json, console, or auto (console on a terminal)")
+	f.String(configFlag, "", "YAML configuration `file`, with flag names as keys")
 }
 
 var (

@@ -54,29 +54,45 @@ func withCommand(args []string) []string {
 }
 
 func program() *cobra.Command {
-	root := &cobra.Command{Use: "lockd", Short: "lockd is a distributed lock service with a REST interface.", Version: versionText(), Args: cli.NoArgs, SilenceErrors: true, SilenceUsage: true, DisableAutoGenTag: true}
+	root := &cobra.Command{
+		Use: "lockd", Short: "lockd is a distributed lock service with a REST API.", Version: versionText(),
+		Args: cli.NoArgs, SilenceErrors: true, SilenceUsage: true, DisableAutoGenTag: true,
+	}
 	root.Run = func(*cobra.Command, []string) {}
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
-	serve := cli.NewCommand("serve [flags]", "run a node (also the default)", cobra.NoArgs, withConfig(serveNode))
-	serve.Long = "Run a node. Each flag is also an environment variable (--data-dir is LOCKD_DATA_DIR) and a key of the\nfile that --config names."
+	serve := cli.NewCommand("serve [flags]", "run a node (the default command)", cobra.NoArgs, withConfig(serveNode))
+	serve.Long = "Run a node. Each flag can also be set as an environment variable (--data-dir is LOCKD_DATA_DIR),\n" +
+		"or as a key in the --config file."
 	root.AddCommand(serve)
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
-		cli.NewCommand("restore [flags]", "make a new cluster from a backup, or from what is left of one", cobra.NoArgs, restoreCommand),
-		cli.NewCommand("health [flags]", "exit 0 if the node of this configuration is ready", cobra.NoArgs, withConfig(checkHealth)),
-		&cobra.Command{Use: "version", Short: "print the version", Args: cobra.NoArgs, Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), root.Version) }},
-		&cobra.Command{Use: "man DIRECTORY", Short: "write the man pages into a directory", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
-			syscall.Umask(0o022) // others may read them
-			return doc.GenManTree(root, &doc.GenManHeader{Source: "lockd " + version, Manual: "lockd manual"}, args[0])
-		}})
-	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]...", Short: "print this help, or that of a command", RunE: func(_ *cobra.Command, args []string) error {
+		cli.NewCommand("restore [flags]", "create a new cluster from a backup or from surviving data directories",
+			cobra.NoArgs, restoreCommand),
+		cli.NewCommand("health [flags]", "exit 0 if the node with this configuration is ready",
+			cobra.NoArgs, withConfig(checkHealth)),
+		&cobra.Command{
+			Use: "version", Short: "print the version", Args: cobra.NoArgs,
+			Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), root.Version) },
+		},
+		&cobra.Command{
+			Use: "man DIRECTORY", Short: "write the man pages to a directory", Args: cobra.ExactArgs(1),
+			RunE: func(_ *cobra.Command, args []string) error {
+				syscall.Umask(0o022) // others may read them
+				addExamples(root)
+				header := &doc.GenManHeader{Source: "lockd " + version, Manual: "lockd manual"}
+				return doc.GenManTree(root, header, args[0])
+			},
+		})
+	help := &cobra.Command{Use: "help [COMMAND]...", Short: "show the help for a command"}
+	help.RunE = func(_ *cobra.Command, args []string) error {
 		cmd, unknown, _ := root.Find(args)
 		if err := cli.NoArgs(cmd, unknown); err != nil {
 			return cli.UsageError{Err: err}
 		}
 		return cmd.Help()
-	}})
+	}
+	root.SetHelpCommand(help)
+	setUpHelp(root)
 	return root
 }
 

@@ -29,7 +29,7 @@ func TestCommandLine(t *testing.T) {
 		stdout, stderr string // a part of it
 	}{
 		"help":                         {[]string{"help"}, cli.ExitOK, "completion", ""},
-		"--help":                       {[]string{"--help"}, cli.ExitOK, "Available Commands:", ""},
+		"--help":                       {[]string{"--help"}, cli.ExitOK, "Lock Commands:", ""},
 		"help serve":                   {[]string{"help", "serve"}, cli.ExitOK, "--data-dir directory", ""},
 		"serve --help":                 {[]string{"serve", "--help"}, cli.ExitOK, "--peer-listen address", ""},
 		"bench --help":                 {[]string{"bench", "--help"}, cli.ExitOK, "keepalive-batch", ""},

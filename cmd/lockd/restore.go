@@ -41,15 +41,20 @@ const (
 // other nodes can join.
 func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	r := &restoreOptions{config: defaultConfig()}
-	f.StringVar(&r.backupPath, fromFlag, "", "the backup, a `file` that lockd cluster backup has written")
-	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil, "instead of a backup, the data `directory` of a node that has survived the loss of a majority; repeat the flag for each such node")
-	f.DurationVar(&r.GrantPause, "closed-for", 0, "`time` for which no lock is granted, because the last ones may be missing (default: none after a backup, and the longest TTL in use with --"+fromDataDirFlag+")")
-	f.BoolVar(&r.KeepLeases, "keep-leases", false, "let clients continue with their leases after a backup with "+
-		"--closed-for, or if the last entries of a --"+fromDataDirFlag+" may be missing; a holder then does not "+
-		"notice that its last locks are gone")
+	f.StringVar(&r.backupPath, fromFlag, "", "backup `file` written by lockd cluster backup")
+	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil,
+		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
+			"each survivor")
+	f.DurationVar(&r.GrantPause, "closed-for", 0,
+		"`time` during which no lock is granted, because the latest grants may be missing (default: none with "+
+			"--from, the longest TTL in use with --from-data-dir)")
+	f.BoolVar(&r.KeepLeases, "keep-leases", false,
+		"keep leases renewable after --from with --closed-for, or if a --from-data-dir may lack the latest "+
+			"entries; holders then do not notice that their latest locks are gone")
 	bindGraceFlag(f, &r.LeaseKeyGrace)
-	f.Func(lastTokenFlag, "the greatest fencing `token` that any client has seen; needed only if this clock is wrong, "+
-		"or that of an earlier restore or reset was", r.setLastToken)
+	f.Func(lastTokenFlag,
+		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+
+			"an earlier restore or reset", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true

@@ -142,6 +142,8 @@ list: {type: array, items: {properties: {state: {type: string, enum: [old, kept]
 func TestParseHelp(t *testing.T) {
 	subcommands, options := parseHelp(`Available Commands:
   add         add a node
+
+Server Commands:
   rotate-key  replace the key
 
 Flags:

@@ -19,7 +19,7 @@ const (
 )
 
 var (
-	commandList  = regexp.MustCompile(`(?m)^(?:Available Commands|Commands|Verbs):\n((?:  .*\n)+)`)
+	commandList  = regexp.MustCompile(`(?m)^(?:\w+ Commands|Commands|Verbs):\n((?:  .*\n)+)`)
 	commandName  = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*)`)
 	flagLine     = regexp.MustCompile(`(?m)^ {2}(?:(-\w), | {4})(--[\w-]+)( ?\S*).*((?:\n {8,}.*)*)`)
 	defaultValue = regexp.MustCompile(`\(default ([^()]*)\)$`)
@@ -27,7 +27,7 @@ var (
 
 // parseHelp returns the subcommands and the flags that a help text lists.
 func parseHelp(text string) (subcommands []string, options map[string]option) {
-	if list := commandList.FindStringSubmatch(text); list != nil {
+	for _, list := range commandList.FindAllStringSubmatch(text, -1) {
 		for _, m := range commandName.FindAllStringSubmatch(list[1], -1) {
 			subcommands = append(subcommands, m[1])
 		}

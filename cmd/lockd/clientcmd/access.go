@@ -36,30 +36,37 @@ type accessCall struct {
 // accessCommand is lockd access: it shows or changes tokens and rules.
 func accessCommand() *cobra.Command {
 	c := new(accessCall)
-	cmd := c.verb("access", "show who may do what, and change it", noArgsOrHelp, c.listAccess)
-	cmd.Long = "Show who may do what, and change it. A rule is VERB, VERB:NAMESPACE or VERB:NAMESPACE/LOCK, where a name may end with \"*\". The verbs are\nread, lock, force, operate, backup, metrics and admin. Rules add up."
+	cmd := c.verb("access", "manage access tokens, rules and the cluster's CA", noArgsOrHelp, c.listAccess)
+	cmd.Long = accessHelp
 	f := cmd.PersistentFlags()
 	c.bindFlags(f)
-	f.StringVar(&c.dataDir, "data-dir", "", "`directory` of the data of a node on this machine, which then needs no token; default for recover and enable: LOCKD_DATA_DIR, else ./lockd-data")
+	f.StringVar(&c.dataDir, "data-dir", "",
+		"data `directory` of a node on this machine, to use its admin socket instead of a token; default for "+
+			"recover and enable: LOCKD_DATA_DIR, else ./lockd-data")
 	f.DurationVar(&c.ttl, "ttl", 0, "token, invite: `time` until it expires; default: 2160h for a token, 1h for an invitation")
-	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with it")
-	f.DurationVar(&c.grace, "grace", time.Hour, "rotate, rotate-lease-key: `time` until the old token or key ends")
-	f.BoolVar(&c.yes, "yes", false, "enable: do not ask")
-	recoverToken := c.verb("recover", "make a new admin token, for who can read a node's data directory", cli.NoArgs, c.recoverAdminToken)
-	enable := c.verb("enable", "make an open cluster ask every caller for a rule, for good", cli.NoArgs, c.secureCluster)
+	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with the invitation")
+	f.DurationVar(&c.grace, "grace", time.Hour, "rotate, rotate-lease-key: `time` until the old token or key expires")
+	f.BoolVar(&c.yes, "yes", false, "enable: skip the confirmation prompt")
+	recoverToken := c.verb("recover", "create a new admin token, given access to a node's data directory",
+		cli.NoArgs, c.recoverAdminToken)
+	enable := c.verb("enable", "turn on access control in an open cluster, permanently", cli.NoArgs, c.secureCluster)
 	findNode := func(*cobra.Command, []string) { c.dataDir = cmp.Or(c.dataDir, datadir.Find()) }
 	recoverToken.PreRun, enable.PreRun = findNode, findNode
 	cmd.AddCommand(recoverToken, enable,
-		c.verb("list", "show the tokens and rules (also the default)", cli.NoArgs, c.listAccess),
-		c.verb("token NAME RULE...", "make a token with these rules, and print it", cobra.MinimumNArgs(2), c.createToken),
+		c.verb("list", "list tokens and rules (the default)", cli.NoArgs, c.listAccess),
+		c.verb("token NAME RULE...", "create a token with these rules and print it",
+			cobra.MinimumNArgs(2), c.createToken),
 		c.verb("revoke ID", "revoke a token", cobra.ExactArgs(1), c.revokeToken),
-		c.verb("rotate ID", "print a new token in place of an old one", cobra.ExactArgs(1), c.rotateToken),
-		c.verb("rotate-lease-key", "replace the key that proves who holds a lease", cli.NoArgs, c.rotateLeaseKey),
-		c.verb("allow NAME [RULE...]", "set the rules of the name in a client certificate, or of anyone", cobra.MinimumNArgs(1), c.setGrant),
-		c.verb("can NAME VERB [TARGET]", "say whether a name may do something, and by which rule", cobra.RangeArgs(2, 3), c.checkAccess),
-		c.verb("invite NODE", "print the command that lets a new node join a secured cluster", cobra.ExactArgs(1), c.inviteNode),
-		c.verb("ca", "print the certificate of the cluster's authority, for clients", cli.NoArgs, c.printAuthorities),
-		c.verb("rotate-authority", "make a new authority for the certificates of all nodes", cli.NoArgs, c.rotateAuthority))
+		c.verb("rotate ID", "replace a token and print the new one", cobra.ExactArgs(1), c.rotateToken),
+		c.verb("rotate-lease-key", "replace the key that signs leases", cli.NoArgs, c.rotateLeaseKey),
+		c.verb("allow NAME [RULE...]", "set the rules for a client certificate's name, or for anyone",
+			cobra.MinimumNArgs(1), c.setGrant),
+		c.verb("can NAME VERB [TARGET]", "check whether a name has a permission, and show the rule",
+			cobra.RangeArgs(2, 3), c.checkAccess),
+		c.verb("invite NODE", "print the command that lets a new node join a secured cluster",
+			cobra.ExactArgs(1), c.inviteNode),
+		c.verb("ca", "print the cluster's CA certificate, for clients", cli.NoArgs, c.printAuthorities),
+		c.verb("rotate-authority", "replace the CA that signs the nodes' certificates", cli.NoArgs, c.rotateAuthority))
 	return cmd
 }
 

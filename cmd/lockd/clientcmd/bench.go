@@ -17,11 +17,13 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	var b load.Config
 	c := new(call)
 	c.bindFlags(f)
-	f.StringVar(&b.Workload, "workload", "pair", "`kind` of work: "+strings.Join(load.Workloads(), ", "))
-	f.IntVar(&b.ClientCount, "clients", 16, "`number` of clients at work at once; 1 runs on the leader's node and on another")
-	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` measured")
-	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` worked before")
-	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil, "`processes` on this machine to report CPU and written bytes of")
+	f.StringVar(&b.Workload, "workload", "pair", "`name` of the workload: "+strings.Join(load.Workloads(), ", "))
+	f.IntVar(&b.ClientCount, "clients", 16,
+		"`number` of concurrent clients; with 1, measures the leader's node and another node in turn")
+	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` to measure")
+	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")
+	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
+		"`ids` of local processes whose CPU time and written bytes to report")
 	// Scripts still pass --client. It has no effect, because there is only one HTTP client.
 	kind := f.String("client", "net/http", "deprecated")
 	f.Lookup("client").Hidden = true

@@ -43,7 +43,7 @@ func (c *call) bindFlags(f *pflag.FlagSet) {
 }
 
 func bindOutputFlag(f *pflag.FlagSet, to *string) {
-	f.StringVar(to, "output", "table", "`format`: table or json")
+	f.StringVar(to, "output", "table", "output `format`: table or json")
 }
 
 // checkOutput checks the flag of bindOutputFlag, if a command has it.

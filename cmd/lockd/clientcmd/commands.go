@@ -16,18 +16,30 @@ import (
 
 // Commands returns all commands.
 func Commands() []*cobra.Command {
-	run := cli.NewCommand("run [flags] NAME... -- COMMAND [ARG...]", "hold a lock while a command runs", cobra.MinimumNArgs(2), runCommand)
+	run := cli.NewCommand("run [flags] NAME... -- COMMAND [ARG...]", "hold a lock while a command runs",
+		cobra.MinimumNArgs(2), runCommand)
 	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
+	run.Long = runHelp()
+	acquire := cli.NewCommand("acquire [flags] NAME [NAME...]", "acquire a lock and print its lease, for scripts",
+		cobra.MinimumNArgs(1), acquireCommand)
+	acquire.Long = acquireHelp
+	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",
+		cobra.ExactArgs(1), takeCommand)
+	take.Long = takeHelp
 	return []*cobra.Command{
 		run,
-		cli.NewCommand("acquire [flags] NAME [NAME...]", "take a lock and print its lease, for scripts", cobra.MinimumNArgs(1), acquireCommand),
+		acquire,
 		cli.NewCommand("keepalive [flags]", "renew the lease in LOCKD_LEASE", cobra.NoArgs, keepaliveCommand),
-		cli.NewCommand("release [flags]", "release the lease in LOCKD_LEASE", cobra.NoArgs, releaseCommand),
-		cli.NewCommand("locks [flags] [NAMESPACE[/PREFIX]]", "list locks and their holders", cobra.MaximumNArgs(1), locksCommand),
-		cli.NewCommand("status [flags] [NAME]", "show who waits longest and for whom, or one lock with its queue", cobra.MaximumNArgs(1), statusCommand),
-		cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders", cobra.ExactArgs(1), takeCommand),
-		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "print what happens to the locks of a namespace", cobra.ExactArgs(1), watchCommand),
-		cli.NewCommand("bench [flags]", "measure a running cluster", cobra.NoArgs, benchCommand),
+		cli.NewCommand("release [flags]", "release the lease in LOCKD_LEASE and its locks",
+			cobra.NoArgs, releaseCommand),
+		cli.NewCommand("locks [flags] [NAMESPACE[/PREFIX]]", "list locks and their holders",
+			cobra.MaximumNArgs(1), locksCommand),
+		cli.NewCommand("status [flags] [NAME]", "show the longest waits and deadlocks, or one lock and its queue",
+			cobra.MaximumNArgs(1), statusCommand),
+		take,
+		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
+			cobra.ExactArgs(1), watchCommand),
+		cli.NewCommand("bench [flags]", "benchmark a running cluster", cobra.NoArgs, benchCommand),
 		clusterCommand(),
 		accessCommand(),
 	}

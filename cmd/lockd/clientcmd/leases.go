@@ -38,15 +38,20 @@ type lockOptions struct {
 }
 
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
-	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail at once if others have the lock")
-	f.DurationVarP(&o.maxWait, "wait", "w", 0, "fail after this `time`; without it, wait for ever")
-	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with others that also say --shared")
-	f.IntVar(&o.limit, "limit", 0, "hold the lock together with others, up to this `number`; the latest one counts")
-	f.IntVar(&o.permits, "permits", 1, "with --limit: count as this `number` of holders")
-	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL, "`time` after which others get the lock if this host dies")
-	f.StringVar(&o.owner, "owner", "", "`text` that tells others who has the lock (default the user and the host, and the command of lockd run)")
-	f.StringToStringVar(&o.metadata, "meta", nil, "`key=value` that others see with the lock; can be repeated")
-	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld, "exit `status` if others have the lock; with 0, there is no message")
+	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail immediately if the lock is held")
+	f.DurationVarP(&o.maxWait, "wait", "w", 0, "maximum `time` to wait for the lock; default: no limit")
+	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
+	f.IntVar(&o.limit, "limit", 0,
+		"use the lock as a semaphore with this `number` of permits; the most recent limit applies")
+	f.IntVar(&o.permits, "permits", 1, "`number` of permits to take, with --limit")
+	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL,
+		"lease TTL: the `time` after which the lock is released unless it is renewed")
+	f.StringVar(&o.owner, "owner", "",
+		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
+			"run)")
+	f.StringToStringVar(&o.metadata, "meta", nil, "`key=value` metadata to show with the lock; can be repeated")
+	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
+		"exit `status` if the lock is held; 0 also suppresses the message")
 	o.nodes.bindFlags(f)
 }
 
@@ -192,7 +197,7 @@ func (c *call) withLease(run func(ctx context.Context, secret, path string) erro
 	return c.runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
 		if secret == "" {
-			return cli.Usagef("%s is not set: it has the output of lockd acquire", leaseVariable)
+			return cli.Usagef("%s is not set: assign the output of lockd acquire to it, then export it", leaseVariable)
 		}
 		return run(ctx, secret, "/v1/leases/"+url.PathEscape(secret))
 	})
@@ -203,7 +208,8 @@ func (c *call) withLease(run func(ctx context.Context, secret, path string) erro
 func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
-	printLease := f.Bool("print-lease", false, "print the lease instead of its time: another one than before if the cluster has a new lease key")
+	printLease := f.Bool("print-lease", false,
+		"print the lease instead of its TTL; the lease changes when the cluster's lease key is rotated")
 	return c.withLease(func(ctx context.Context, secret, path string) error {
 		var renewed api.KeepaliveResult
 		text, err := c.ask(ctx, client.Request{Method: http.MethodPost, Path: path + "/keepalive"}, &renewed)

@@ -21,7 +21,7 @@ import (
 // locksCommand is lockd locks: it shows the locks of one namespace, or of all.
 func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
-	onlyWaiting := f.Bool("waiting", false, "only locks that clients wait for")
+	onlyWaiting := f.Bool("waiting", false, "list only locks that have waiters")
 	c.bindFlags(f)
 	return c.runnable(func(ctx context.Context) error {
 		namespace, prefix, _ := strings.Cut(c.Flags.Arg(0), "/")
@@ -165,7 +165,7 @@ func metadataText(metadata map[string]string) string {
 // its holders and its queue.
 func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
-	limit := f.Int("limit", 20, "show at most this `number` of waits")
+	limit := f.Int("limit", 20, "maximum `number` of waiters to show")
 	c.bindFlags(f)
 	return c.runnable(func(ctx context.Context) error {
 		if len(c.Args) == 0 {

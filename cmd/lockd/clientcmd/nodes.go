@@ -46,13 +46,18 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	// Flags that are the same in each command have the variables of package client as defaults.
 	standard := client.CredentialsFromEnvironment()
 	o.credentials.AccessToken = standard.AccessToken
-	f.StringSliceVar(&o.addrs, "addr", strings.Split(cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr), ","), "REST `addresses` of nodes, tried in order, also LOCKD_ADDR")
-	f.StringVar(&o.credentials.CACertFile, "cacert", standard.CACertFile, "`file` with the authority of the nodes' certificates, also LOCKD_CACERT; default: those of the system")
-	f.StringVar(&o.credentials.ClientCertFile, "client-cert", standard.ClientCertFile, "`file` with a certificate to show to the nodes, also LOCKD_CLIENT_CERT")
-	f.StringVar(&o.credentials.ClientKeyFile, "client-key", standard.ClientKeyFile, "`file` with its key, also LOCKD_CLIENT_KEY")
-	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile, "`file` with an access token, also LOCKD_TOKEN_FILE; LOCKD_TOKEN has the token itself")
+	f.StringSliceVar(&o.addrs, "addr", strings.Split(cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr), ","),
+		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
+	f.StringVar(&o.credentials.CACertFile, "cacert", standard.CACertFile,
+		"CA `file` for verifying the nodes' certificates (LOCKD_CACERT); default: the system's CAs")
+	f.StringVar(&o.credentials.ClientCertFile, "client-cert", standard.ClientCertFile,
+		"client certificate `file` (LOCKD_CLIENT_CERT)")
+	f.StringVar(&o.credentials.ClientKeyFile, "client-key", standard.ClientKeyFile,
+		"private key `file` for --client-cert (LOCKD_CLIENT_KEY)")
+	f.StringVar(&o.credentials.AccessTokenFile, "token-file", standard.AccessTokenFile,
+		"`file` with an access token (LOCKD_TOKEN_FILE); or set LOCKD_TOKEN to the token itself")
 	f.BoolVar(&o.ignoreLeaderHints, "ignore-leader-hints", client.New().IgnoreLeaderHints,
-		"use only the nodes in --addr, not addresses that they name, also LOCKD_IGNORE_LEADER_HINTS")
+		"connect only to --addr, never to addresses that nodes advertise (LOCKD_IGNORE_LEADER_HINTS)")
 }
 
 // newClient returns a client for the nodes. It reports once if the access token ends soon.

@@ -43,8 +43,12 @@ type runOptions struct {
 func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(runOptions)
 	o.lockOptions.bindFlags(f)
-	f.DurationVar(&o.grace, "grace", 5*time.Second, "`time` between SIGTERM and SIGKILL, both when the lock is lost and for what the command leaves behind; by default at most a quarter of the ttl")
-	f.DurationVar(&o.hold, "hold", 0, "do not wait, and keep others out for this `time` after the start, even if the command ends sooner: of all hosts that start it then, one runs it")
+	f.DurationVar(&o.grace, "grace", 5*time.Second,
+		"`time` between SIGTERM and SIGKILL, when the lock is lost or the command leaves processes behind; the "+
+			"default is capped at a quarter of --ttl")
+	f.DurationVar(&o.hold, "hold", 0,
+		"keep the lock for at least this `time` after the start, even if the command exits sooner; implies "+
+			"--no-wait")
 	return o.run
 }
 

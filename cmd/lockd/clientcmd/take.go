@@ -30,9 +30,9 @@ type takeCall struct {
 // when these must have stopped.
 func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(takeCall)
-	f.StringVar(&c.reason, "reason", "", "`text` for the audit log and for the former holder")
-	f.BoolVar(&c.now, "now", false, "let others have the lock at once, although its holder may still work")
-	f.Uint64Var(&c.token, "token", 0, "take it only from the holder with this fencing `token`")
+	f.StringVar(&c.reason, "reason", "", "`text` for the audit log and the former holder (required)")
+	f.BoolVar(&c.now, "now", false, "free the lock immediately, even though its holder may still be working")
+	f.Uint64Var(&c.token, "token", 0, "take the lock only from the holder with this fencing `token`")
 	c.bindFlags(f)
 	return c.runnable(c.takeLock)
 }

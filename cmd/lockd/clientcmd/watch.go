@@ -32,7 +32,7 @@ type eventWatch struct {
 // ends.
 func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 	w := new(eventWatch)
-	past := f.Bool("past", false, "begin with the events of the last minutes")
+	past := f.Bool("past", false, "start with the events of the last few minutes")
 	w.bindFlags(f)
 	return w.runnable(func(ctx context.Context) error {
 		namespace, prefix, _ := strings.Cut(w.Args[0], "/")

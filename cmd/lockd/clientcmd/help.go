@@ -1,0 +1,47 @@
+package clientcmd
+
+import (
+	"fmt"
+	"strconv"
+
+	"lockd/internal/supervisor"
+)
+
+const acquireHelp = `Acquire locks, all or none, and print their lease. Renew the lease with lockd keepalive before its
+TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE.
+
+Assign the variable first and export it in a separate command: export always succeeds, so it would
+hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error.`
+
+const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
+stopped, which is after its TTL, or immediately with --now.`
+
+const clusterHelp = `Inspect and change a running cluster. Changes are queued, and the command waits for its change
+unless --wait=false is given. Interrupting the wait with Ctrl-C does not cancel the change.`
+
+const accessHelp = `Manage access tokens, rules and the cluster's CA. A rule is VERB, VERB:NAMESPACE or
+VERB:NAMESPACE/LOCK, and a name may end with "*". The verbs are read, lock, force, operate, backup,
+metrics and admin. Rules are additive.`
+
+// runExitStatuses are the rows of the table of exit statuses in the help of lockd run and in docs/commands.md.
+var runExitStatuses = [][]string{
+	{strconv.Itoa(exitHeld), "the lock is held by someone else; --held-exit changes this status"},
+	{strconv.Itoa(supervisor.StatusExpired), "the lock was lost, or might have been; a running command was stopped"},
+	{strconv.Itoa(exitRunFailed), "lockd failed, or its arguments are invalid"},
+	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},
+	{strconv.Itoa(exitNotFound), "the command was not found"},
+	{strconv.Itoa(exitBySignal) + "+n", "signal n killed the command, or interrupted the wait for the lock"},
+}
+
+func runHelp() string {
+	text := `Acquire locks, all or none, run a command, and release them when it exits. lockd renews the locks
+while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
+the namespace "default". The command gets the fencing token in LOCKD_FENCING_TOKEN.
+
+lockd run exits with the command's status, or with one of these:
+`
+	for _, row := range runExitStatuses {
+		text += fmt.Sprintf("\n    %-5s  %s", row[0], row[1])
+	}
+	return text
+}

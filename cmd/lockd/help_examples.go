@@ -1,0 +1,134 @@
+package main
+
+// examples has the examples in the help and the man page of each command, as POSIX shell scripts.
+var examples = map[string]string{
+	"lockd": `
+# Start a single node on 127.0.0.1:8080.
+lockd serve
+# Run a command under a lock in a cluster.
+export LOCKD_ADDR=10.0.0.1:8080,10.0.0.2:8080,10.0.0.3:8080
+lockd run jobs/report -- ./report`,
+
+	"lockd run": `
+# Wait up to 10 minutes for the lock.
+lockd run -w 10m jobs/report -- ./report
+# Run once, even if several hosts start the job within an hour.
+lockd run --hold 1h -E 0 nightly -- ./report
+# Run at most three at a time.
+lockd run --limit 3 downloads -- ./download
+# Hold two locks.
+lockd run accounts/alice accounts/bob -- ./transfer`,
+	"lockd acquire": `
+# Assign, then export, so that the script stops if the lock is refused.
+set -e
+LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m production)
+export LOCKD_LEASE
+trap 'lockd release' EXIT
+# Print the fencing token as well.
+lockd acquire --no-wait --output json jobs/report`,
+	"lockd keepalive": `
+# Stop the script if the lease has expired or a lock was taken away.
+lockd keepalive || exit
+# Pick up the new lease after a lease key rotation.
+lease=$(lockd keepalive --print-lease) || exit
+LOCKD_LEASE=$lease`,
+	"lockd release": `
+# Release the locks when the script exits.
+trap 'lockd release' EXIT`,
+	"lockd locks": `
+lockd locks
+# Locks in the namespace jobs whose names start with deploy-.
+lockd locks jobs/deploy-
+lockd locks --waiting --output json`,
+	"lockd status": `
+# Who has waited longest, and for whom?
+lockd status
+lockd status jobs/report`,
+	"lockd watch": `
+lockd watch jobs
+lockd watch --past --output json jobs/deploy-`,
+	"lockd take": `
+lockd take jobs/import --reason "the import hangs"
+# Only if the holder has certainly stopped.
+lockd take jobs/import --reason "host 7 is powered off" --now`,
+
+	"lockd bench": `
+lockd bench
+lockd bench --workload pair --clients 64 --duration 30s`,
+	"lockd cluster": `
+lockd cluster
+lockd cluster drain n3 --dry-run
+lockd cluster backup lockd.zip`,
+	"lockd cluster status": "lockd cluster status\nlockd cluster status --output json",
+	"lockd cluster add":    "lockd cluster add n4",
+	"lockd cluster remove": "lockd cluster remove n3 --dry-run\nlockd cluster remove n3",
+	"lockd cluster drain":  "lockd cluster drain n3\nlockd cluster drain n3 --undo",
+	"lockd cluster weight": `
+# Give n4 twice the share of a node with weight 1.
+lockd cluster weight n4 2`,
+	"lockd cluster replicas": "lockd cluster replicas 5",
+	"lockd cluster groups":   "lockd cluster groups",
+	"lockd cluster groups add": `
+# Add two groups, without waiting for the namespaces to move.
+lockd cluster groups add 2 --wait=false`,
+	"lockd cluster groups remove": "lockd cluster groups remove 4",
+	"lockd cluster groups reset": `
+# Power off n2 and n3 permanently first.
+lockd cluster groups reset 2 --lost n2,n3 --accept-data-loss`,
+	"lockd cluster leader":  "lockd cluster leader 2 n1",
+	"lockd cluster moves":   "lockd cluster moves",
+	"lockd cluster backup":  "lockd cluster backup lockd.zip",
+	"lockd cluster changes": "lockd cluster changes\nlockd cluster changes c12",
+	"lockd cluster wait":    "lockd cluster wait c12",
+	"lockd cluster cancel":  "lockd cluster cancel c12",
+
+	"lockd access": `
+lockd access
+lockd access token ci lock:jobs`,
+	"lockd access list": "lockd access list",
+	"lockd access token": `
+lockd access token ci 'lock:jobs/deploy-*' read:jobs
+lockd access token prometheus metrics --ttl 720h`,
+	"lockd access revoke": `
+# ID is from the column TOKEN of lockd access list.
+lockd access revoke "$ID"`,
+	"lockd access rotate": `
+# ID is from the column TOKEN of lockd access list. The old token works for another day.
+lockd access rotate "$ID" --grace 24h`,
+	"lockd access rotate-lease-key": "lockd access rotate-lease-key --grace 2h",
+	"lockd access rotate-authority": "lockd access rotate-authority",
+	"lockd access allow": `
+lockd access allow 'spiffe://prod/ns/ci/*' lock:jobs
+# Remove all rules for clients without credentials.
+lockd access allow anyone`,
+	"lockd access can": "lockd access can ci lock jobs/deploy-web",
+	"lockd access invite": `
+lockd access invite n2
+# One invitation for three nodes.
+lockd access invite 'lockd-*' --uses 3`,
+	"lockd access ca":      "lockd access ca > ca.pem",
+	"lockd access enable":  "lockd access enable --data-dir data/n1",
+	"lockd access recover": "lockd access recover --data-dir data/n1",
+
+	"lockd serve": `
+# A single node on 127.0.0.1:8080.
+lockd serve
+# The first node of a secured cluster. lockd access invite prints the command for the others.
+lockd serve --secure --name n1 --listen :8080 --peer-listen 10.0.0.1:7080
+lockd serve --config lockd.yaml`,
+	"lockd health": "lockd health\nlockd health --config lockd.yaml",
+	"lockd restore": `
+# Stop the old cluster first.
+lockd restore --from lockd.zip --name new1 --data-dir data/new1
+# After the loss of a majority, from the surviving node.
+lockd restore --from-data-dir data/n1 --name new1 --data-dir data/new1`,
+
+	"lockd version":               "lockd version",
+	"lockd man":                   "lockd man .",
+	"lockd help":                  "lockd help run\nlockd help cluster drain",
+	"lockd completion":            "lockd completion bash > lockd.bash",
+	"lockd completion bash":       `eval "$(lockd completion bash)"`,
+	"lockd completion zsh":        "lockd completion zsh > _lockd",
+	"lockd completion fish":       "lockd completion fish > lockd.fish",
+	"lockd completion powershell": "lockd completion powershell > lockd.ps1",
+}
