@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"lockd/internal/testing/manual"
 )
 
 // withoutIndent removes the white space at the beginning of each line.
@@ -25,18 +27,18 @@ func TestPageShowsCodeThatRuns(t *testing.T) {
 		}
 		tested.WriteString(withoutIndent(string(text)))
 	}
-	page, err := os.ReadFile("../docs/client.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := strings.Split(string(page), "```go\n")[1:]
-	if len(blocks) == 0 {
-		t.Error("the page has no code")
-	}
-	for _, block := range blocks {
-		code, _, _ := strings.Cut(block, "```")
-		if !strings.Contains(tested.String(), withoutIndent(code)) {
-			t.Errorf("no example or test has this code:\n%s", code)
+	const page = "docs/client.md"
+	examples := 0
+	for _, b := range manual.Parse(page, manual.Read(t, page)) {
+		if b.Language != "go" {
+			continue
 		}
+		examples++
+		if !strings.Contains(tested.String(), withoutIndent(b.Text())) {
+			t.Errorf("%s:%d: no example or test has this code", page, b.Line)
+		}
+	}
+	if examples == 0 {
+		t.Error("the page has no code")
 	}
 }

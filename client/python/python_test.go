@@ -495,30 +495,3 @@ except KeyboardInterrupt:
 		t.Error(err)
 	}
 }
-
-// The examples of the page about this client run as one program.
-func TestPage(t *testing.T) {
-	page, err := os.ReadFile("../../docs/python.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	source := `
-create_report = lambda: "report"
-save = lambda report, fence: say("saved", fence > 0)
-fetch_issues = lambda: say("fetched")
-transfer = lambda sender, receiver, amount: say("transferred", amount)
-clean_up = lambda: say("cleaned up")
-`
-	for _, block := range strings.Split(string(page), "```python\n")[1:] {
-		code, _, _ := strings.Cut(block, "```")
-		source += code
-	}
-	n := startNode(t)
-	p := n.start(t, source)
-	p.want("saved True", "fetched", "transferred 100", "cleaned up")
-	p.wantEnd()
-	n.Take("jobs/cleanup")
-	p = n.start(t, source)
-	p.want("saved True", "fetched", "transferred 100", "held by lockdtest.Take")
-	p.wantEnd()
-}

@@ -3,113 +3,136 @@
 package e2e
 
 import (
-	"bytes"
+	"archive/zip"
+	"fmt"
 	"os"
-	"os/exec"
+	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
-// TestReadmeSecurityCommands runs the commands in docs/security.md: they make certificates,
-// start a node with them, and ask it.
-func TestReadmeSecurityCommands(t *testing.T) {
-	t.Parallel()
-	var blocks []string
-	for _, block := range strings.Split(readDocument(t, "docs/security.md"), "```sh\n")[1:] {
-		block, _, _ = strings.Cut(block, "```")
-		blocks = append(blocks, block)
-	}
-	if len(blocks) < 3 {
-		t.Fatalf("only %d blocks of commands", len(blocks))
-	}
-	commands := strings.Join(blocks[1:], "\n")
-	dir := t.TempDir()
-	if err := os.Symlink(proc.BuildBinary(t), dir+"/lockd"); err != nil {
-		t.Fatal(err)
-	}
+// newNodeShell returns a shell whose nodes and commands use free ports in place of the default ones.
+func newNodeShell(t *testing.T) *manual.Shell {
+	t.Helper()
 	listen := proc.FreeAddress(t)
-	environ := append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "LOCKD_LISTEN="+listen, "LOCKD_PEER_LISTEN="+proc.FreeAddress(t))
-	node := exec.Command("bash", "-e", "-c", blocks[0])
-	node.Dir, node.Env = dir, environ
-	node.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	var log bytes.Buffer
-	node.Stdout, node.Stderr = &log, &log
-	if err := node.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		syscall.Kill(-node.Process.Pid, syscall.SIGKILL)
-		node.Wait()
-		if t.Failed() {
-			t.Log(log.String())
-		}
-	})
-	var output []byte
-	var err error
-	proc.Eventually(t, proc.Patience, "the node is ready", func() bool {
-		client := exec.Command("bash", "-e", "-c", strings.ReplaceAll(commands, "127.0.0.1:8080", listen))
-		client.Dir, client.Env = dir, environ[:len(environ)-2]
-		output, err = client.CombinedOutput() // fails until the node is ready
-		return err == nil
-	})
-	for _, want := range []string{"n1", `"status":"ready"`, "yes, by the rule lock:jobs/deploy-*", "anyone has the rules metrics"} {
-		if !bytes.Contains(output, []byte(want)) {
-			t.Errorf("%q is missing in the output of the commands:\n%s", want, output)
+	shell := manual.NewShell(t, proc.BuildBinary(t),
+		"LOCKD_LISTEN="+listen, "LOCKD_ADDR="+listen, "LOCKD_PEER_LISTEN="+proc.FreeAddress(t))
+	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", listen).Replace
+	return shell
+}
+
+// serveInBackground runs commands that end with lockd serve, and waits until lockd health succeeds with the flags.
+func serveInBackground(shell *manual.Shell, commands, healthFlags string) {
+	shell.Script(strings.TrimSpace(commands) + " &\n" +
+		"until lockd health " + healthFlags + "; do kill -0 $!; sleep 0.1; done")
+}
+
+func wantInOutput(t *testing.T, output string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(output, part) {
+			t.Errorf("%q is missing in the output:\n%s", part, output)
 		}
 	}
 }
 
-// TestReadmeSecuredCluster starts two nodes with the commands in docs/security.md.
-func TestReadmeSecuredCluster(t *testing.T) {
+// wantRefused runs a command that must fail with the reason.
+func wantRefused(t *testing.T, shell *manual.Shell, command, reason string) {
+	t.Helper()
+	output, _ := shell.Script("if " + command + " 2>&1; then false; fi")
+	wantInOutput(t, output, reason)
+}
+
+func TestSecurityPageTokensAndRotation(t *testing.T) {
 	t.Parallel()
-	var commands []string
-	for line := range strings.Lines(readDocument(t, "docs/security.md")) {
-		if command, ok := strings.CutPrefix(line, "n1$ "); ok {
-			commands = append(commands, strings.TrimSpace(command))
-		}
-	}
-	if len(commands) != 2 {
-		t.Fatalf("the document has the commands %q", commands)
-	}
-	dir := t.TempDir()
-	if err := os.Symlink(proc.BuildBinary(t), dir+"/lockd"); err != nil {
+	shell := newNodeShell(t)
+	serveInBackground(shell, "lockd serve --secure", "--secure")
+
+	output := shell.Run(manual.Blocks(t, "docs/security.md", "Tokens and rules")...)
+	wantInOutput(t, output, "yes, by the rule lock:jobs/deploy-*", "anyone has the rules metrics")
+	token, _, _ := strings.Cut(output, "\n")
+	run := "LOCKD_TOKEN=" + token + " lockd run jobs/deploy-web -- true"
+	shell.Script(run)
+
+	id := strings.Split(token, "_")[1]
+	shell.Script("id=" + id + "; cp lockd-data/ca.pem old-ca.pem")
+	output = shell.Run(manual.Blocks(t, "docs/security.md", "Rotate secrets")...)
+	wantInOutput(t, output, id, "admin.token")
+	wantRefused(t, shell, run, "token")
+	wantRefused(t, shell, "cmp ca.pem old-ca.pem", "ca.pem")
+	successor, _, _ := strings.Cut(output, "\n")
+	shell.Script("LOCKD_CACERT=ca.pem LOCKD_ADDR=https://$LOCKD_ADDR " + strings.Replace(run, token, successor, 1))
+}
+
+func TestSecurityPageOwnCertificates(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/security.md", "Use your own certificates")
+	shell := newNodeShell(t)
+	serveInBackground(shell, blocks[0].Text(), "--secure")
+	wantInOutput(t, shell.Run(blocks[1:]...), "n1", `"status":"ready"`)
+}
+
+func TestSecurityPageOpenCluster(t *testing.T) {
+	t.Parallel()
+	shell := newNodeShell(t)
+	serveInBackground(shell, "lockd serve", "")
+
+	shell.Run(manual.Blocks(t, "docs/security.md", "Without protection")...)
+	backup, err := zip.OpenReader(filepath.Join(shell.Dir, "lockd.zip"))
+	if err != nil {
 		t.Fatal(err)
 	}
-	rest, peer, restOfSecond, peerOfSecond := proc.FreeAddress(t), proc.FreeAddress(t), proc.FreeAddress(t), proc.FreeAddress(t)
-	command := func(in, text string) *exec.Cmd {
-		c := exec.Command("bash", "-e", "-c", text)
-		c.Dir, c.Env = in, append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "LOCKD_ADDR="+rest)
-		return c
+	defer backup.Close()
+
+	steps := manual.Blocks(t, "docs/security.md", "Secure an open cluster")
+	const anonymous = `curl -fsS -d '{"mode":"shared"}' "http://$LOCKD_LISTEN/v1/namespaces/jobs/locks/a/acquire"`
+	shell.Script("echo yes | " + steps[0].Text())
+	shell.Script(anonymous)
+	shell.Run(steps[1:]...)
+	wantRefused(t, shell, anonymous, "401")
+}
+
+func TestPeerCertificatesPage(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/security-peers.md", "")
+	shell := manual.NewShell(t, proc.BuildBinary(t))
+	shell.Run(blocks[0])
+
+	var peers []string
+	for i := 1; i <= 3; i++ {
+		peers = append(peers, fmt.Sprintf("10.0.0.%d:7080", i), proc.FreeAddress(t))
 	}
-	serve := func(in, text string) {
-		t.Helper()
-		c := command(in, "exec "+text)
-		var log bytes.Buffer
-		c.Stdout, c.Stderr = &log, &log
-		if err := c.Start(); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			c.Process.Kill()
-			c.Wait()
-			if t.Failed() {
-				t.Log(log.String())
-			}
-		})
+	for i := 1; i <= 3; i++ {
+		name := fmt.Sprint("n", i)
+		serve := strings.NewReplacer("--name n1", "--name "+name, "n1.", name+".",
+			"--peer-listen 10.0.0.1", fmt.Sprint("--peer-listen 10.0.0.", i)).Replace(blocks[1].Text())
+		shell.Script(fmt.Sprintf("export LOCKD_DATA_DIR=%s LOCKD_LISTEN=%s\n%s &",
+			name, proc.FreeAddress(t), strings.TrimSpace(strings.NewReplacer(peers...).Replace(serve))))
 	}
-	serve(dir, strings.NewReplacer(":8080", rest, "10.0.0.1:7080", peer).Replace(commands[0]))
-	var invitation []byte
-	proc.Eventually(t, proc.Patience, "n1 makes an invitation", func() (ok bool) {
-		var err error
-		invitation, err = command(dir, commands[1]).Output()
-		return err == nil
+	shell.Script("until lockd health; do kill -0 $!; sleep 0.1; done")
+	proc.Eventually(t, proc.Patience, "the three nodes form a cluster", func() bool {
+		status, _ := shell.Script(`lockd cluster status --addr "$LOCKD_LISTEN"`)
+		return strings.Contains(status, "tolerates the failure of 1 node")
 	})
-	serve(t.TempDir(), strings.NewReplacer(":8080", restOfSecond, "ADDRESS:7080", peerOfSecond).Replace(string(invitation)))
-	proc.Eventually(t, proc.Patience, "n2 is a member", func() bool {
-		output, err := command(dir, "lockd cluster status").Output()
-		return err == nil && bytes.Contains(output, []byte("n2    yes  active"))
-	})
+}
+
+func TestWebPagesPage(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/web-pages.md", "")
+	shell := newNodeShell(t)
+	serveInBackground(shell, "lockd serve --secure", "--secure")
+	token := strings.TrimSpace(shell.Run(blocks[1]))
+
+	// The job prints the page of its own lock, as the owner of the token sees it.
+	job := fmt.Sprintf(`#!/bin/sh
+curl -fsS --cacert "$LOCKD_CACERT" -H 'Authorization: Bearer %s' "$LOCKD_ADDR/ui/locks/deploy/production"
+`, token)
+	if err := os.WriteFile(filepath.Join(shell.Dir, "deploy"), []byte(job), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	wantInOutput(t, shell.Run(blocks[0]),
+		"payments on call", `href="https://ci.example.com/4711"`, "Take it away safely", "Take it away at once")
 }

@@ -1,0 +1,41 @@
+//go:build python
+
+package python_test
+
+import (
+	"strings"
+	"testing"
+
+	"lockd/client/lockdtest"
+	"lockd/internal/testing/manual"
+)
+
+// The page's commands download the module, and its examples run with it as one program.
+func TestPage(t *testing.T) {
+	n := &testNode{Node: lockdtest.Start(t)}
+	shell := manual.NewShell(t, "/bin/false") // the page does not run lockd
+	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", n.Addr()).Replace
+	n.moduleDir = shell.Dir
+
+	source := `
+create_report = lambda: "report"
+save = lambda report, fence: say("saved", fence > 0)
+fetch_issues = lambda: say("fetched")
+transfer = lambda sender, receiver, amount: say("transferred", amount)
+clean_up = lambda: say("cleaned up")
+`
+	for _, b := range manual.Blocks(t, "docs/python.md", "") {
+		if !b.IsShell() {
+			source += b.Text()
+		} else if reference := shell.Run(b); !strings.Contains(reference, "class LockLost") {
+			t.Errorf("pydoc does not describe the module:\n%s", reference)
+		}
+	}
+	p := n.start(t, source)
+	p.want("saved True", "fetched", "transferred 100", "cleaned up")
+	p.wantEnd()
+	n.Take("jobs/cleanup")
+	p = n.start(t, source)
+	p.want("saved True", "fetched", "transferred 100", "held by lockdtest.Take")
+	p.wantEnd()
+}
