@@ -1,14 +1,15 @@
 // Command compare measures a cluster of lockd beside a server without any logic
-// (internal/testing/noop), and beside etcd, on the same machine. It prints the tables of
-// docs/performance.md. The ratios are similar on all machines, unlike absolute values.
+// (internal/testing/noop), and beside etcd, on the same machine. It prints the table of
+// docs/performance.md, between the same markers as on that page. The ratios are similar on
+// all machines, unlike absolute values.
 //
 //	go run ./bench/compare --etcd PATH
 //
 // The command builds lockd and starts the servers with data in a temporary directory. It
 // measures them in turn, in several rounds, and prints the medians. The servers that are
 // not measured are idle. The command also compares workloads of lockd with each other, such
-// as multi-locks with single locks, and clusters of different sizes. It checks the ratios
-// against performanceGoals.
+// as multi-locks with single locks, and clusters of different sizes. Below the page's part, it
+// checks the ratios against performanceGoals, which are for developers only.
 package main
 
 import (
@@ -39,7 +40,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "`number` of rounds; medians are printed")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "`time` measured each time")
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "`time` of warm-up before each measurement")
-	flag.StringVar(&o.onlyMeasurements, "only", "", "`list` of measurements, such as pair/256,flat/64; default: all")
+	flag.StringVar(&o.onlyMeasurements, "only", "", "`list` of measurements, such as pair/256,sizes/64; default: all")
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
 	flag.StringVar(&o.etcd, "etcd", "", "`path` of etcd's binary; default: etcd is not measured")
 	flag.Parse()
@@ -67,8 +68,7 @@ func compareServers(ctx context.Context, h *harness, o options) {
 	results := measureRounds(ctx, h, o, startServers, besideOthers)
 	results = append(results, measureRounds(ctx, h, o, startClusterSizes, bySize)...)
 	todo = append(besideOthers, bySize...)
-	h.check(writeResults(os.Stdout, todo, results))
-	h.check(writeGoals(os.Stdout, todo, results))
+	h.check(writeReport(os.Stdout, todo, results))
 }
 
 // measureRounds starts servers, measures all of todo in each round, and ends the servers.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -85,24 +84,6 @@ func TestGoalsAreMeasured(t *testing.T) {
 			if !slices.Contains(made[v.measurement], v.server) {
 				t.Errorf("%s: %s of %s is not measured", g.name, v.measurement, v.server)
 			}
-		}
-	}
-}
-
-// The page has the output of the command, so a new goal needs a new measurement.
-func TestPageHasAllGoals(t *testing.T) {
-	page, err := os.ReadFile("../../docs/performance.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rest, _ := strings.Cut(string(page), "<!-- compare -->\n")
-	output, _, found := strings.Cut(rest, "<!-- /compare -->\n")
-	if !found || !strings.Contains(output, resultsHeader) {
-		t.Errorf("the output of the command is not between the markers")
-	}
-	for _, g := range performanceGoals {
-		if !strings.Contains(output, "| "+g.name) {
-			t.Errorf("%q is missing", g.name)
 		}
 	}
 }

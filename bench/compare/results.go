@@ -51,6 +51,24 @@ const resultsHeader = `| measurement | server | per second | p50 ms | p99 ms | C
 | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |
 `
 
+// The markers around the part of the output that belongs in docs/performance.md.
+const (
+	pageBegin = "<!-- compare -->\n"
+	pageEnd   = "<!-- /compare -->\n"
+)
+
+// writeReport writes the part for the page, and then the goals, which the page does not show.
+func writeReport(out io.Writer, todo []measurement, results []measurementResult) error {
+	var table strings.Builder
+	if err := writeResults(&table, todo, results); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(out, pageBegin+table.String()+pageEnd+"\n"); err != nil {
+		return err
+	}
+	return writeGoals(out, todo, results)
+}
+
 // writeResults writes a Markdown table, and below it the errors, if there were any.
 func writeResults(out io.Writer, todo []measurement, results []measurementResult) error {
 	var rows, faults strings.Builder

@@ -1,0 +1,27 @@
+//go:build soak
+
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+)
+
+// The page's command runs, cut down to one short measurement, and prints a table for the page.
+func TestCommandOfThePage(t *testing.T) {
+	shell := manual.NewShell(t, "/bin/false") // the command builds its own lockd
+	shell.Rewrite = func(command string) string {
+		return "cd '" + manual.Root(t) + "'\n" + strings.TrimSpace(command) + " --only pair/1 --rounds 1\n"
+	}
+	table, _ := splitAtMarkers(t, shell.Run(manual.Blocks(t, "docs/performance.md", "")...))
+	for _, row := range []string{"| `pair/1` | no-op |", "| `pair/1` | lockd (leader) |"} {
+		if !strings.Contains(table, row) {
+			t.Errorf("no row %q:\n%s", row, table)
+		}
+	}
+	if strings.Contains(table, "errors") {
+		t.Errorf("the measurement had errors:\n%s", table)
+	}
+}
