@@ -13,13 +13,14 @@ import (
 
 var (
 	suiteCommand = regexp.MustCompile(`^(?:SOAK_SEED=\d+ )?((?:go test|go run|make|\.ci/run)\b.*)`)
+	shellWord    = regexp.MustCompile(`(?:[^\s"]|"[^"]*")+`)
 	makeTags     = regexp.MustCompile(`(?m)^TAGS := (.*)$`)
 	flagName     = regexp.MustCompile(`\bflags?\.\w+\((?:&[\w.]+, )?"([^"]+)"`)
 )
 
 // checkCommand returns an error if a command names a package, tag, test, flag, target or step that does not exist.
 func (r *repository) checkCommand(command string) error {
-	words := strings.Fields(command)
+	words := shellWord.FindAllString(command, -1)
 	switch words[0] {
 	case "go":
 		return r.checkGoCommand(words[1], words[2:])
@@ -52,7 +53,7 @@ func checkMakeCommand(args []string) error {
 			continue
 		}
 		script := map[string]string{"ci": ".ci/run", "soak": ".ci/soak"}[args[0]]
-		if err := checkSteps(script, []string{value}); err != nil {
+		if err := checkSteps(script, strings.Fields(strings.Trim(value, `"`))); err != nil {
 			return err
 		}
 	}
@@ -185,7 +186,7 @@ func TestWrongSuiteCommands(t *testing.T) {
 		"go run ./internal/testing/mutation --missing": "no flag -missing",
 		"make missing":                                 "Makefile has no",
 		"make soak MISSING=1":                          "Makefile has no",
-		"make soak STEPS=lint":                         ".ci/soak has no",
+		`make soak STEPS="sim lint"`:                   ".ci/soak has no",
 		".ci/run lint missing":                         ".ci/run has no",
 	} {
 		if err := r.checkCommand(command); err == nil || !strings.Contains(err.Error(), want) {
