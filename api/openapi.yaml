@@ -3,62 +3,62 @@ info:
   title: lockd
   version: "1"
   description: |
-    lockd grants locks and leases over a cluster of nodes. A grant comes with a fencing token: a number that only
-    grows, with which a guarded resource can refuse whoever held the lock before.
+    lockd is a distributed lock and lease service. Each grant has a fencing token: an increasing number with which a
+    resource can reject earlier holders of the lock.
 
-    Any node answers any request. Bodies are JSON whatever their Content-Type; an empty body is `{}`. Unknown members
-    and query parameters, members given twice, and values of another type are refused with 400: nothing that is
-    mistyped is silently left out. A member that is `null` counts as not given.
+    Any node serves any request. Request bodies are JSON whatever their Content-Type, and an empty body means `{}`.
+    Unknown or duplicate fields and query parameters, and values of the wrong type, get 400. `null` means not given.
 
-    Names are compared byte by byte, as they are given: `é` as one character (U+00E9) and as `e` with an accent (U+0065
-    U+0301) are two names. A slash in the name of a lock is written `%2F` in a path.
+    Names are compared byte by byte: `é` as one character (U+00E9) and as `e` with an accent (U+0065 U+0301) are two
+    names. In a path, a slash in a lock name is `%2F`.
 
-    Durations are texts with a unit, such as `"90s"` or `"1500ms"`. Tokens and indexes are below 2^53. Times of day are
-    for people; nothing is decided by them.
+    Durations are strings with a unit, such as `"90s"` or `"1500ms"`. Tokens and indexes need 64-bit integers, and are
+    below 2^53. Timestamps are informational.
 
-    Errors are `application/problem+json` (RFC 9457) with a stable `code`. A path that does not exist answers 404
-    `not_found`, one that exists for other methods 405 `method_not_allowed` with `Allow`. A 502, 503 or 504 without a
-    `code` of ours comes from a proxy and tells nothing about the outcome. HEAD is answered wherever GET is.
+    Errors are `application/problem+json` (RFC 9457) with a stable `code`. An unknown path gets 404 `not_found`, and an
+    unsupported method 405 `method_not_allowed` with `Allow`. HEAD works wherever GET does.
 
-    Every response has the id of its cluster in the header `Lockd-Cluster`, once the node knows it. Any request can name
-    the cluster that it means in the same header. Another cluster refuses it with 421 `wrong_cluster`, without effect.
+    A request that fails with `unavailable` had no effect. One that fails with `outcome_unknown`, or with a proxy's 502,
+    503 or 504 (no `code`), may have succeeded: retry it with the same lease or the same `Idempotency-Key`.
 
-    A request that fails with `unavailable` was certainly not done. One that fails with `outcome_unknown` may have been:
-    repeating it is safe with the same lease or with the same `Idempotency-Key`.
+    Every response has the cluster's id in the header `Lockd-Cluster`, once the node knows it. A request can send the
+    same header. Another cluster then refuses it with 421 `wrong_cluster`, without effect.
 
-    `x-lockd-needs` is what the caller of an operation needs in a secured cluster: a rule with that verb for each lock that
-    the request names, `name` for any rule, or `none`. Lists and events leave out what the caller may not read. A caller is
-    known by `Authorization: Bearer TOKEN` or by a client certificate. In the last 14 days of a token, answers have the time
-    of its end in `Lockd-Token-Expires`.
+    `x-lockd-needs` is the access rule that an operation needs in a secured cluster: a verb, which must cover each lock
+    in the request; `name` for any rule; or `none`. Lists and events omit what the caller may not read. In the last 14
+    days of an access token, responses have its expiry in the header `Lockd-Token-Expires`.
 servers:
   - url: /
+security:
+  - accessToken: []
+  - clientCertificate: []
+  - {} # an open cluster, or the rules of `anyone`
 tags:
-  - {name: locks, description: Taking, giving back and looking at single locks.}
-  - {name: leases, description: What locks are held under, and keeping it alive.}
-  - {name: multilock, description: Several locks at once, or none.}
-  - {name: cluster, description: Nodes, groups and where namespaces live.}
-  - {name: access, description: Who may do what.}
-  - {name: health, description: For machines that watch over lockd.}
-  - {name: pages, description: For people with a browser.}
+  - {name: locks, description: "Acquire, release and read single locks."}
+  - {name: leases, description: "Create, renew and revoke the leases under which locks are held."}
+  - {name: multilock, description: "Acquire several locks atomically."}
+  - {name: cluster, description: "Nodes, groups and the placement of namespaces."}
+  - {name: access, description: "Access tokens, rules and keys."}
+  - {name: health, description: "Monitoring, and files for tools."}
+  - {name: pages, description: "Web pages."}
 
 paths:
   /v1/namespaces/{namespace}/locks/{lock}/acquire:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     post:
       tags: [locks]
       operationId: acquire
       x-lockd-needs: lock
-      summary: Take a lock, now or within a wait.
+      summary: Acquire a lock, optionally waiting for it.
       description: |
-        Without `lease` a one-shot lease is made, which ends with the last lock held under it and does not run down while
-        it waits. With `lease` the lock is held under that lease, which needs its keepalives also while it waits.
-        Asking again with the same lease, mode and permits answers with the grant that stands, under the same token.
-        If such a repeat names another `owner` or other `metadata`, they replace those of the holder, or of the lease's
-        waiting request. What it leaves out or leaves empty stays as it is.
+        Without `lease`, this creates a one-shot lease. Its TTL starts with the grant, and it ends when its last lock is
+        released. An existing `lease` needs keepalives while it waits.
 
-        When the client closes the connection, or only its own side of it, while it waits, its place in the queue goes too.
-        A grant that could not be delivered is released at once, unless the request had an Idempotency-Key or another
-        request of the same lease was answered with the lock.
+        Acquiring again with the same lease, mode and permits returns the current grant and token. A new `owner` or
+        `metadata` replaces the value of the holder or waiter; an omitted or empty one keeps it.
+
+        A client that closes the connection, or only its own side of it, leaves the queue. A grant that could not be
+        delivered is released, unless the request had an Idempotency-Key or another request of the lease received it.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/AcquireRequest"}}}}
       responses:
@@ -66,7 +66,7 @@ paths:
           description: The lock is held.
           headers:
             Lockd-Lease: {$ref: "#/components/headers/LockdLease"}
-            Lockd-Token: {description: The fencing token., schema: {type: integer}}
+            Lockd-Token: {description: The fencing token., schema: {type: integer, format: int64}}
             Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}
           content: {application/json: {schema: {$ref: "#/components/schemas/Grant"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
@@ -75,6 +75,7 @@ paths:
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409": {$ref: "#/components/responses/HeldOrConflict"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -82,20 +83,21 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/release:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     post:
       tags: [locks]
       operationId: release
       x-lockd-needs: name
-      summary: Give a lock back, or leave its queue.
+      summary: Release a lock, or leave its queue.
       description: |
-        With `token` only that very grant is released, so that a late repeat cannot end a newer one. After a lost answer
-        200, 404 and 409 all mean that the lock is not held now.
+        With `token`, only that grant is released, so a delayed retry cannot end a newer one. After a lost response,
+        200, `lease_not_found` and `not_holder` all mean that the grant has ended.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ReleaseRequest"}}}}
       responses:
         "200":
           description: The lock is released, or the queued request is cancelled.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/Release"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -103,6 +105,7 @@ paths:
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409": {$ref: "#/components/responses/NotHolder"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -110,20 +113,21 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/verify:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     post:
       tags: [locks]
       operationId: verify
       x-lockd-needs: read
-      summary: Ask whether a token is that of a present holder.
-      description: Linearizable. For resources that cannot remember the highest token that they have seen.
+      summary: Check that a fencing token belongs to a current holder.
+      description: Linearizable. For resources that cannot store the highest token that they have seen.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/VerifyRequest"}}}}
       responses:
-        "200": {$ref: "#/components/responses/Verification"}
+        "200": {$ref: "#/components/responses/Verified"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -132,41 +136,44 @@ paths:
       tags: [locks]
       operationId: verifyByQuery
       x-lockd-needs: read
-      summary: The same, for clients that only read.
+      summary: Check a fencing token given in the query.
       parameters:
         - {name: token, in: query, required: true, schema: {$ref: "#/components/schemas/Token"}}
-        - {name: holders_after, in: query, description: The `holders_next` of the page before., schema: {type: integer, minimum: 0}}
+        - {name: holders_after, in: query, description: The `holders_next` of the previous page., schema: {type: integer, format: int64, minimum: 0}}
       responses:
-        "200": {$ref: "#/components/responses/Verification"}
+        "200": {$ref: "#/components/responses/Verified"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/force-release:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     post:
       tags: [locks]
       operationId: forceRelease
       x-lockd-needs: force
       summary: Take a lock away from its holders.
       description: |
-        For people who know that a holder is gone for good. With `token` only that grant ends. Every call leaves one line
-        in the audit log. What the former holder still does is fenced off only where tokens are checked.
+        With `token`, only that grant ends. Every call is in the audit log. Only resources that check fencing tokens
+        reject later writes of the former holder.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
-      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/ForceReleaseRequest"}}}}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ForceReleaseRequest"}}}}
       responses:
         "200":
-          description: Whose grants ended; empty if nobody held the lock.
+          description: The grants that ended; empty if the lock was free.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/ForceRelease"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/NotHolder"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -174,33 +181,34 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     get:
       tags: [locks]
       operationId: readLock
       x-lockd-needs: read
-      summary: Look at a lock, its holders and its queue.
+      summary: Read a lock with its holders and queue.
       description: |
-        Linearizable unless `consistency=stale`. With `index` and `wait` the answer comes when the lock has changed after
-        that index, or at the end of the wait. Whatever the answer shows, except running times, changes with the index.
+        Linearizable unless `consistency=stale`. With `index` and `wait`, the request blocks until the lock has changed
+        after that index, or until the wait is over. The index grows with every change except the passing of time.
       parameters:
         - name: consistency
           in: query
           description: "`stale` reads this node's own replica, without asking a leader."
           schema: {type: string, enum: [linearizable, stale], default: linearizable}
-        - {name: index, in: query, description: The `index` of an earlier answer., schema: {type: integer, minimum: 0}}
+        - {name: index, in: query, description: The `index` of an earlier response., schema: {type: integer, format: int64, minimum: 0}}
         - {name: wait, in: query, description: "Needs `index`; at most 10m.", schema: {$ref: "#/components/schemas/Duration"}}
-        - {name: holders_after, in: query, description: The `holders_next` of the page before., schema: {type: integer, minimum: 0}}
+        - {name: holders_after, in: query, description: The `holders_next` of the previous page., schema: {type: integer, format: int64, minimum: 0}}
       responses:
         "200":
-          description: The lock. One that nobody has touched is free.
+          description: The lock. A lock that was never used is free.
           headers:
             Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}
-            Lockd-Stale-Ms: {description: "Of a stale read: how long ago this replica heard from its leader.", schema: {type: integer}}
+            Lockd-Stale-Ms: {description: "For a stale read: the time since the replica's last contact with its leader.", schema: {type: integer, format: int64}}
           content: {application/json: {schema: {$ref: "#/components/schemas/Lock"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -212,19 +220,21 @@ paths:
       tags: [locks]
       operationId: listLocks
       x-lockd-needs: read
-      summary: List the locks of a namespace in order of name.
+      summary: List the locks of a namespace by name.
       parameters:
-        - {name: prefix, in: query, description: Only locks whose name begins so., schema: {type: string, maxLength: 512}}
-        - {name: held, in: query, description: Only locks that somebody holds., schema: {type: boolean, const: true}}
+        - {name: prefix, in: query, description: Only locks whose names have this prefix., schema: {type: string, maxLength: 512}}
+        - {name: held, in: query, description: Only held locks., schema: {type: boolean, const: true}}
         - {$ref: "#/components/parameters/Limit"}
         - {$ref: "#/components/parameters/After"}
       responses:
         "200":
           description: A page.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/LockPage"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -235,11 +245,11 @@ paths:
       tags: [locks]
       operationId: listWaits
       x-lockd-needs: read
-      summary: List the longest waits for locks in all namespaces, and the deadlocks.
+      summary: List the longest waits and the deadlocks.
       description: |
-        A request for several locks has one wait for each that it cannot have yet. A deadlock is a circle of leases, each of
-        which waits for a lock of the next one. It is listed when it has lasted for some seconds. A caller sees only waits
-        and deadlocks of which it may read all locks.
+        A multi-lock has one wait for each lock that blocks it. A deadlock is a cycle of leases, each waiting for a lock
+        of the next; it is listed after a few seconds. A caller sees only the waits and deadlocks whose locks it may all
+        read.
       parameters: [{$ref: "#/components/parameters/Limit"}]
       responses:
         "200":
@@ -248,6 +258,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -258,7 +269,7 @@ paths:
       tags: [locks]
       operationId: listNamespaces
       x-lockd-needs: read
-      summary: List the namespaces that have locks or leases, in order of name.
+      summary: List the namespaces that have locks or leases.
       parameters: [{$ref: "#/components/parameters/Limit"}, {$ref: "#/components/parameters/After"}]
       responses:
         "200":
@@ -267,6 +278,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -278,22 +290,23 @@ paths:
       tags: [locks]
       operationId: watch
       x-lockd-needs: read
-      summary: Watch what happens to the locks of a namespace.
+      summary: Stream the events of a namespace.
       description: |
-        A stream of server-sent events, named `acquired`, `released`, `expired`, `queued`, `cancelled`, `forced` and `updated`, with
-        an `Event` as data and its index as id. A comment every 15 seconds shows that the stream lives. Events are kept
-        for ten minutes; when some that were asked for are gone, an event `lost` comes first.
+        Server-sent events named `acquired`, `released`, `expired`, `queued`, `cancelled`, `forced` and `updated`, each
+        with an `Event` as its data and its index as its id. A comment is sent every 15 seconds. Events are kept for ten
+        minutes; if requested ones are gone, the stream begins with the event `lost`.
       parameters:
-        - {name: prefix, in: query, description: Only locks whose name begins so., schema: {type: string, maxLength: 512}}
-        - {name: until, in: query, description: "Ends the stream after this index, and before it waits for an event.", schema: {type: integer, minimum: 1}}
-        - {name: Last-Event-ID, in: header, description: Go on after this event. Without it the stream begins now., schema: {type: integer, minimum: 0}}
+        - {name: prefix, in: query, description: Only locks whose names have this prefix., schema: {type: string, maxLength: 512}}
+        - {name: until, in: query, description: "Ends the stream after this index, and before it waits for an event.", schema: {type: integer, format: int64, minimum: 1}}
+        - {name: Last-Event-ID, in: header, description: Resume after this event. Without it the stream begins now., schema: {type: integer, format: int64, minimum: 0}}
       responses:
         "200":
-          description: The stream. No event after the answer's header is left out.
+          description: The stream. It has every event from the time of the response header.
           content: {text/event-stream: {schema: {type: string}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -303,17 +316,17 @@ paths:
       tags: [leases]
       operationId: createLease
       x-lockd-needs: lock
-      summary: Make a lease.
+      summary: Create a lease.
       description: |
-        All its locks end with it, so a client needs one keepalive for all of them. You may rely on the lease until
-        `expires_in_ms` after you sent this, less 2 % and 100 ms.
+        One keepalive renews the lease for all its locks. You may rely on the lease until `expires_in_ms` after you sent
+        the request, less 2 % and 100 ms.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/LeaseRequest"}}}}
       responses:
         "201":
-          description: The lease runs.
+          description: The lease was created.
           headers:
-            Location: {description: Where the lease can be looked at., schema: {type: string}}
+            Location: {description: The URL of the lease., schema: {type: string}}
             Lockd-Lease: {$ref: "#/components/headers/LockdLease"}
           content: {application/json: {schema: {$ref: "#/components/schemas/NewLease"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
@@ -321,6 +334,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -330,9 +344,9 @@ paths:
       tags: [leases]
       operationId: listLeases
       x-lockd-needs: read
-      summary: List the leases whose home is a namespace, or all, in order of id.
+      summary: List all leases, or the leases of a namespace, by id.
       parameters:
-        - {name: namespace, in: query, description: Without it, all leases., schema: {$ref: "#/components/schemas/NamespaceName"}}
+        - {name: namespace, in: query, description: The home namespace. By default all leases are listed., schema: {$ref: "#/components/schemas/NamespaceName"}}
         - {$ref: "#/components/parameters/Limit"}
         - {$ref: "#/components/parameters/After"}
       responses:
@@ -342,19 +356,20 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/leases/{lease}:
-    parameters: [{$ref: "#/components/parameters/Lease"}]
+    parameters: [{$ref: "#/components/parameters/LeaseInPath"}]
     get:
       tags: [leases]
       operationId: readLease
       x-lockd-needs: read
-      summary: Look at a lease, what it holds and what it waits for.
-      description: The id alone is enough.
+      summary: Read a lease with the locks that it holds or waits for.
+      description: The public id is enough.
       responses:
         "200":
           description: The lease.
@@ -363,6 +378,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -371,7 +387,7 @@ paths:
       tags: [leases]
       operationId: revoke
       x-lockd-needs: name
-      summary: End a lease and release all that it holds.
+      summary: Revoke a lease and release its locks.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
@@ -382,6 +398,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -389,15 +406,15 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/leases/{lease}/force-release:
-    parameters: [{$ref: "#/components/parameters/Lease"}]
+    parameters: [{$ref: "#/components/parameters/LeaseInPath"}]
     post:
       tags: [leases]
       operationId: forceReleaseLease
       x-lockd-needs: force
-      summary: End a lease whose host is dead.
+      summary: Revoke a lease by its public id.
       description: |
-        The public id is enough. The lease's locks stay closed until its holder has stopped, unless `lock_delay` says
-        otherwise, and its waiting requests are refused. Every call is in the audit log.
+        For a holder that has died. The lease's locks stay closed until the holder must have stopped, unless
+        `lock_delay` is given, and its waiting requests are refused. Every call is in the audit log.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ForceReleaseLeaseRequest"}}}}
       responses:
@@ -409,6 +426,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -416,25 +434,27 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/leases/{lease}/keepalive:
-    parameters: [{$ref: "#/components/parameters/Lease"}]
+    parameters: [{$ref: "#/components/parameters/LeaseInPath"}]
     post:
       tags: [leases]
       operationId: keepalive
       x-lockd-needs: name
-      summary: Start a lease's TTL anew, or give it another one.
+      summary: Renew a lease, and optionally change its TTL.
       description: |
-        You may rely on the lease until `expires_in_ms` after you sent this, less 2 % and 100 ms. A shorter `ttl` never ends
-        the lease before that time of an earlier answer.
+        You may rely on the lease until `expires_in_ms` after you sent the request, less 2 % and 100 ms. A shorter `ttl`
+        never ends the lease before the time of an earlier response. The request succeeds even if locks were taken from
+        the lease: check `lost`.
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/ChangeTTLRequest"}}}}
       responses:
         "200":
-          description: The lease lives on.
+          description: The lease was renewed.
           content: {application/json: {schema: {$ref: "#/components/schemas/Renewal"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -444,17 +464,20 @@ paths:
       tags: [leases]
       operationId: keepaliveBatch
       x-lockd-needs: name
-      summary: Renew up to 1000 leases at once.
-      description: You may rely on each renewed lease until its `expires_in_ms` after you sent this, less 2 % and 100 ms.
+      summary: Renew many leases.
+      description: |
+        Each successful result is the response of a single keepalive, including `lost`. You may rely on the lease until
+        `expires_in_ms` after you sent the request, less 2 % and 100 ms.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeepaliveRequest"}}}}
       responses:
         "200":
-          description: What came of each lease, in the order asked for. One that was not renewed has a `code`.
+          description: A result for each lease, in request order. A lease that was not renewed has a `code`.
           content: {application/json: {schema: {$ref: "#/components/schemas/Renewals"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
@@ -463,13 +486,13 @@ paths:
       tags: [multilock]
       operationId: multilockAcquire
       x-lockd-needs: lock
-      summary: Take several locks at once, or none.
+      summary: Acquire several locks, all or none.
       description: |
-        A refusal leaves nothing granted and nothing reserved. Locks that the lease already holds keep their token, and
-        stay its own on a refusal.
+        A refusal leaves nothing granted or reserved. Locks that the lease already holds keep their tokens, and stay
+        held after a refusal.
 
-        The locks may be in any namespaces, and `lease` may be at home anywhere. In each namespace it queues for them first
-        come, first served; while it waits in one, it may have locks of others reserved for a while.
+        The locks and the lease may be in any namespaces. Each queue is served in order of arrival. While the request
+        waits in one namespace, it may reserve locks of other namespaces for a short time.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
@@ -484,6 +507,7 @@ paths:
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409": {$ref: "#/components/responses/HeldOrConflict"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -495,7 +519,7 @@ paths:
       tags: [multilock]
       operationId: multilockRelease
       x-lockd-needs: name
-      summary: Give back several locks of a lease, or all of them.
+      summary: Release several locks of a lease, or all.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockReleaseRequest"}}}}
       responses:
@@ -508,6 +532,7 @@ paths:
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409": {$ref: "#/components/responses/NotHolder"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -519,7 +544,7 @@ paths:
       tags: [cluster]
       operationId: cluster
       x-lockd-needs: read
-      summary: Nodes and groups, as the node that answers knows them.
+      summary: List the nodes and groups, as this node knows them.
       responses:
         "200":
           description: The cluster.
@@ -527,6 +552,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -537,7 +563,7 @@ paths:
       tags: [cluster]
       operationId: ring
       x-lockd-needs: read
-      summary: Where a namespace lives.
+      summary: Find the group and leader of a namespace.
       parameters:
         - {name: namespace, in: query, required: true, schema: {$ref: "#/components/schemas/NamespaceName"}}
       responses:
@@ -547,6 +573,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -557,18 +584,19 @@ paths:
       tags: [cluster]
       operationId: transactions
       x-lockd-needs: read
-      summary: Transactions that are in flight.
+      summary: List the transactions in progress.
       description: |
-        An acquire of locks in several groups, or of a lock whose lease is at home in another one, is a transaction of the
-        group of its lease. The leaders of all groups are asked, one by one, for those at home there and for the locks
-        that they have reserved, at most 1,000 of each from a group. Transactions come by their id, locks by their names.
+        An acquire is a transaction if its locks and its lease are not all in one group. The leader of each group is
+        queried in turn for its transactions and reserved locks, at most 1,000 of each. Transactions are sorted by id,
+        locks by name.
       responses:
         "200":
-          description: All that the leaders know.
+          description: The transactions and reserved locks.
           content: {application/json: {schema: {$ref: "#/components/schemas/InFlight"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -579,11 +607,11 @@ paths:
       tags: [cluster]
       operationId: backup
       x-lockd-needs: backup
-      summary: An archive of all locks and leases, for `lockd restore`.
+      summary: Download a backup.
       description: |
-        It has what all groups had at one moment, so that a multi-lock is in it whole or not at all. Taking it holds back
-        multi-locks for a moment, and nothing else. The archive has the key that leases are proven with: keep it like a
-        password. An answer that breaks off has no archive, as its directory is at the end. One is taken at a time.
+        The archive has the state of all groups at one moment, so it has all locks of a multi-lock or none. Taking it
+        delays only multi-locks, briefly. It contains the lease key: protect it like a password. A truncated response is
+        not a valid archive. Only one backup runs at a time.
       responses:
         "200":
           description: The archive, with a file name.
@@ -591,6 +619,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -601,13 +630,13 @@ paths:
       tags: [cluster]
       operationId: removeNode
       x-lockd-needs: operate
-      summary: Take a node out of the cluster.
+      summary: Remove a node.
       description: |
-        Its replicas go to other nodes, its leaderships before them; its process then ends by itself. With `force` a node that is
-        gone for good is removed without its help, and its replicas are made anew from the others.
+        Its leaderships and then its replicas move to other nodes, and its process exits. With `force`, a node that is
+        permanently down is removed, and its replicas are rebuilt from the others.
       parameters: [{$ref: "#/components/parameters/Force"}, {$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -615,6 +644,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -627,12 +657,12 @@ paths:
       tags: [cluster]
       operationId: setWeight
       x-lockd-needs: operate
-      summary: Give a node more or fewer replicas than others.
-      description: A node with twice the weight of another gets twice as many replicas. Every node begins with 1.
+      summary: Set a node's share of the replicas.
+      description: A node with twice the weight gets twice as many replicas. The default is 1.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/WeightRequest"}}}}
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -640,6 +670,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -651,18 +682,19 @@ paths:
       tags: [cluster]
       operationId: setReplicas
       x-lockd-needs: operate
-      summary: Change how many replicas each group has.
-      description: Of them 1, 3 or 5 vote; the others only have a copy.
+      summary: Set the number of replicas per group.
+      description: 1, 3 or 5 of them vote; the others only keep a copy.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ReplicasRequest"}}}}
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -675,10 +707,11 @@ paths:
       tags: [cluster]
       operationId: drainNode
       x-lockd-needs: operate
-      summary: Have a node give its replicas away and stay in the cluster.
+      summary: Move all replicas off a node.
+      description: The node stays in the cluster.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -686,6 +719,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -695,10 +729,10 @@ paths:
       tags: [cluster]
       operationId: undrainNode
       x-lockd-needs: operate
-      summary: Take a drain back.
+      summary: Undo a drain.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -706,6 +740,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -718,18 +753,18 @@ paths:
       operationId: addGroups
       x-lockd-needs: operate
       summary: Add data groups.
-      description: |
-        Each takes its share of the namespaces from the groups that there are.
+      description: Each takes its share of the namespaces from the existing groups.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/AddGroupsRequest"}}}}
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -743,11 +778,10 @@ paths:
       operationId: removeGroup
       x-lockd-needs: operate
       summary: Remove a data group.
-      description: |
-        Its namespaces go to the others. Its number is not used again.
+      description: Its namespaces move to the other groups. Its number is never reused.
       parameters: [{$ref: "#/components/parameters/DryRun"}, {$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
-        "200": {$ref: "#/components/responses/Plan"}
+        "200": {$ref: "#/components/responses/Planned"}
         "202": {$ref: "#/components/responses/Changing"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -755,6 +789,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -767,10 +802,10 @@ paths:
       tags: [cluster]
       operationId: resetGroup
       x-lockd-needs: operate
-      summary: Replace a data group that has lost its majority for good.
+      summary: Replace a data group that has lost its majority.
       description: |
-        All its locks and leases are lost. Its namespaces go to a new group, which serves them when `closed_for` is over.
-        The lost nodes are removed. They must never run again: a majority that is only cut off goes on granting locks.
+        All its locks and leases are lost. Its namespaces go to a new group, which serves them after `closed_for`. The
+        lost nodes are removed and must never run again: a majority that is only partitioned continues to grant locks.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ResetGroupRequest"}}}}
       responses:
@@ -781,6 +816,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/TooManyChanges"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -793,8 +829,8 @@ paths:
       tags: [cluster]
       operationId: lead
       x-lockd-needs: operate
-      summary: Have a node lead a group, the system's being 0.
-      description: Answers when it does. Repeating it is harmless.
+      summary: Transfer the leadership of a group.
+      description: Group 0 is the system group. The response is sent when the node leads. Safe to retry.
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/LeaderRequest"}}}}
       responses:
         "200":
@@ -806,6 +842,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -815,27 +852,28 @@ paths:
       tags: [cluster]
       operationId: changes
       x-lockd-needs: read
-      summary: Changes of the cluster, in the order in which they were asked for.
-      description: One runs at a time, the others are queued. Those that have ended are kept for a while.
+      summary: List the cluster changes, oldest first.
+      description: One runs at a time, and the others are queued. Finished changes are kept for a while.
       responses:
         "200":
-          description: All that are known.
+          description: The changes.
           content: {application/json: {schema: {$ref: "#/components/schemas/Changes"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/cluster/changes/{change}:
-    parameters: [{$ref: "#/components/parameters/Change"}]
+    parameters: [{$ref: "#/components/parameters/ChangeInPath"}]
     get:
       tags: [cluster]
       operationId: change
       x-lockd-needs: read
-      summary: How far a change has come.
+      summary: Read the progress of a change.
       responses:
         "200":
           description: The change.
@@ -844,6 +882,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -852,11 +891,11 @@ paths:
       tags: [cluster]
       operationId: cancelChange
       x-lockd-needs: operate
-      summary: Cancel a change that is queued, or one that runs while that is safe.
-      description: Repeating it is harmless.
+      summary: Cancel a change.
+      description: A running change can be cancelled only while that is safe. Safe to retry.
       responses:
         "200":
-          description: The change as it is then. One that runs goes on until what it had begun is undone or finished.
+          description: The change. A running one continues until its current step is undone or finished.
           content: {application/json: {schema: {$ref: "#/components/schemas/Change"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
@@ -864,6 +903,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
@@ -873,7 +913,7 @@ paths:
       tags: [cluster]
       operationId: moves
       x-lockd-needs: read
-      summary: Moves of namespaces between groups that are under way, by number.
+      summary: List the moves of namespaces in progress.
       responses:
         "200":
           description: The moves.
@@ -881,6 +921,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
@@ -891,7 +932,7 @@ paths:
       tags: [access]
       operationId: access
       x-lockd-needs: admin
-      summary: List the tokens and rules.
+      summary: List the access tokens and rules.
       responses:
         "200":
           description: Tokens are without their secrets.
@@ -899,6 +940,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/access/check:
@@ -906,7 +948,7 @@ paths:
       tags: [access]
       operationId: checkAccess
       x-lockd-needs: admin
-      summary: Ask whether a name may do something, and by which rule.
+      summary: Check whether a caller has a permission.
       parameters:
         - {name: name, in: query, required: true, schema: {$ref: "#/components/schemas/CallerName"}}
         - {name: needs, in: query, required: true, schema: {$ref: "#/components/schemas/Rule"}}
@@ -917,6 +959,7 @@ paths:
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/access/tokens:
@@ -924,8 +967,9 @@ paths:
       tags: [access]
       operationId: createToken
       x-lockd-needs: admin
-      summary: Make a token.
-      description: Of an open cluster, tokens and rules are changed only through `admin.sock` in a node's data directory.
+      summary: Create an access token.
+      description: |
+        In an open cluster, tokens and rules can be changed only through `admin.sock` in a node's data directory.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/TokenRequest"}}}}
       responses:
@@ -938,6 +982,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -945,13 +990,13 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/access/tokens/{token}:
-    parameters: [{$ref: "#/components/parameters/TokenID"}]
+    parameters: [{$ref: "#/components/parameters/TokenInPath"}]
     delete:
       tags: [access]
       operationId: revokeToken
       x-lockd-needs: admin
-      summary: Revoke a token.
-      description: Its waiting requests and event streams end. Its leases end with their TTL.
+      summary: Revoke an access token.
+      description: Its waiting requests and event streams are cancelled. Its leases expire after their TTL.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
@@ -962,6 +1007,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -969,12 +1015,12 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/access/tokens/{token}/rotate:
-    parameters: [{$ref: "#/components/parameters/TokenID"}]
+    parameters: [{$ref: "#/components/parameters/TokenInPath"}]
     post:
       tags: [access]
       operationId: rotateToken
       x-lockd-needs: admin
-      summary: Replace a token by a new one with the same name and rules.
+      summary: Replace an access token, keeping its name and rules.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
@@ -988,6 +1034,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -999,13 +1046,13 @@ paths:
       - name: name
         in: path
         required: true
-        description: What a client certificate proves, or `anyone`. With `*` at its end it stands for all names that begin so.
+        description: The name in a client certificate, or `anyone`. A trailing `*` matches any suffix.
         schema: {$ref: "#/components/schemas/CallerName"}
     put:
       tags: [access]
       operationId: putGrant
       x-lockd-needs: admin
-      summary: Replace the rules of a name that callers prove without a token.
+      summary: Set the rules of a certificate's name, or of `anyone`.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/GrantRequest"}}}}
       responses:
@@ -1016,6 +1063,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -1027,11 +1075,11 @@ paths:
       tags: [access]
       operationId: rotateLeaseKey
       x-lockd-needs: admin
-      summary: Replace the key that proves the secrets of leases.
+      summary: Rotate the key that signs lease secrets.
       description: |
-        Secrets proven with the old key are accepted for `grace`, and each keepalive with one answers the new `lease`. `grace`
-        must be as long as the longest TTL of a lease. After it, nodes forget the old key. Up to 10 old keys are accepted at
-        the same time.
+        Secrets signed with the old key are accepted for `grace`, and a keepalive with one returns the new `lease`.
+        `grace` must cover the longest TTL in use. After it, the nodes forget the old key. Up to 10 old keys are
+        accepted at a time.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
@@ -1043,6 +1091,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -1054,8 +1103,8 @@ paths:
       tags: [access]
       operationId: secure
       x-lockd-needs: admin
-      summary: Make an open cluster ask every caller for a rule, for good.
-      description: Answered only through `admin.sock` in a node's data directory.
+      summary: Turn on access control, permanently.
+      description: Served only through `admin.sock` in a node's data directory.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
@@ -1065,6 +1114,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -1076,7 +1126,7 @@ paths:
       tags: [access]
       operationId: invite
       x-lockd-needs: admin
-      summary: Make an invitation, with which a process becomes a node of a secured cluster.
+      summary: Invite a node to a secured cluster.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/InvitationRequest"}}}}
       responses:
@@ -1088,6 +1138,7 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -1099,18 +1150,19 @@ paths:
       tags: [access]
       operationId: rotateAuthority
       x-lockd-needs: admin
-      summary: Make a new authority for the certificates of the nodes.
-      description: Nodes trust the old one until all of them have new certificates. Clients need the new `authorities`.
+      summary: Rotate the CA of the nodes.
+      description: Nodes trust the old CA until all have new certificates. Clients need the new `authorities`.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
-          description: The new authority signs from now on.
+          description: The new CA signs from now on.
           content: {application/json: {schema: {$ref: "#/components/schemas/AccessPolicy"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "409": {$ref: "#/components/responses/Refused"}
         "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "422": {$ref: "#/components/responses/IdempotencyMismatch"}
         "429": {$ref: "#/components/responses/QuotaExceeded"}
         "500": {$ref: "#/components/responses/Internal"}
@@ -1122,22 +1174,26 @@ paths:
       tags: [health]
       operationId: healthy
       x-lockd-needs: none
-      summary: Whether the process lives.
+      security: []
+      summary: Check that the process is alive.
       responses:
-        "200": {description: It does., content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
+        "200": {description: The process is alive., content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
 
   /readyz:
     get:
       tags: [health]
       operationId: ready
       x-lockd-needs: none
-      summary: Whether every group of this node has a leader and is caught up.
+      security: []
+      summary: Check that the node's groups have leaders and are caught up.
       responses:
-        "200": {description: All are., content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
+        "200": {description: The node is ready., content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "503":
           description: "`groups` says which are not, and why."
           headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
@@ -1148,11 +1204,12 @@ paths:
       tags: [health]
       operationId: metrics
       x-lockd-needs: metrics
-      summary: Metrics for Prometheus.
+      summary: Read the Prometheus metrics.
       responses:
         "200": {description: Its text format., content: {text/plain: {schema: {type: string}}}}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "503": {$ref: "#/components/responses/Unavailable"}
 
   /openapi.yaml:
@@ -1160,22 +1217,26 @@ paths:
       tags: [health]
       operationId: openapi
       x-lockd-needs: none
-      summary: This document.
+      security: []
+      summary: Download the OpenAPI document.
       responses:
         "200": {description: The document., content: {application/yaml: {schema: {type: string}}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
 
   /clients/lockd.py:
     get:
       tags: [health]
       operationId: pythonClient
       x-lockd-needs: none
-      summary: The client for Python programs.
+      security: []
+      summary: Download the Python client.
       responses:
         "200": {description: A module that needs only Python's standard library., content: {text/x-python: {schema: {type: string}}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
 
   /ui/{page}:
     parameters:
@@ -1184,27 +1245,29 @@ paths:
       tags: [pages]
       operationId: showPage
       x-lockd-needs: none
-      summary: A page for browsers.
+      summary: Show a web page.
       description: |
-        The pages ask the REST API for their data, with the `Authorization` and the certificate of their visitor. If it
-        refuses, the page has the same status, and for 401 a form for a token.
+        The pages call the REST API with the visitor's `Authorization` header and certificate. If the API refuses, the
+        page has the same status, and for 401 a form for a token.
       responses:
         "200": {description: The page., content: {text/html: {schema: {type: string}}}}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/ProblemPage"}
         "503": {$ref: "#/components/responses/ProblemPage"}
         "504": {$ref: "#/components/responses/ProblemPage"}
 
   /ui/locks/{namespace}/{lock}:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/Lock"}]
+    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
     get:
       tags: [pages]
       operationId: showLockPage
       x-lockd-needs: none
-      summary: The page of a lock, with its holders, its queue and its last events.
+      summary: Show the web page of a lock.
       responses:
         "200": {description: The page., content: {text/html: {schema: {type: string}}}}
         "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/ProblemPage"}
         "503": {$ref: "#/components/responses/ProblemPage"}
         "504": {$ref: "#/components/responses/ProblemPage"}
@@ -1212,7 +1275,8 @@ paths:
       tags: [pages]
       operationId: takeLockOnPage
       x-lockd-needs: none
-      summary: Take a lock away from a holder, for the form on its page. Programs use `force-release`.
+      summary: Submit the force-release form of a lock's page.
+      description: Programs use `force-release`.
       requestBody:
         content:
           application/x-www-form-urlencoded:
@@ -1220,65 +1284,78 @@ paths:
               type: object
               required: [token, reason]
               properties:
-                token: {type: integer, minimum: 1}
+                token: {type: integer, format: int64, minimum: 1}
                 reason: {type: string}
-                at_once: {type: string, description: "Not empty: others can have the lock at once."}
+                at_once: {type: string, description: "Not empty: others can acquire the lock immediately."}
       responses:
         "200": {description: The page., content: {text/html: {schema: {type: string}}}}
         "403": {$ref: "#/components/responses/Forbidden"}
         "413": {$ref: "#/components/responses/ProblemPage"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
         "500": {$ref: "#/components/responses/ProblemPage"}
         "503": {$ref: "#/components/responses/ProblemPage"}
         "504": {$ref: "#/components/responses/ProblemPage"}
 
 components:
+  securitySchemes:
+    accessToken:
+      type: http
+      scheme: bearer
+      description: An access token from `lockd access token`, or the one in `admin.token`.
+    clientCertificate:
+      type: mutualTLS
+      description: A client certificate whose name has rules from `lockd access allow`.
+
+  # Generators put all components in one scope, so parameters and responses do not reuse the names of schemas.
   parameters:
     Namespace: {name: namespace, in: path, required: true, schema: {$ref: "#/components/schemas/NamespaceName"}}
-    Lock:
+    LockInPath:
       name: lock
       in: path
       required: true
       description: Percent-encoded where needed, so that `a%2Fb` is the lock `a/b`.
       schema: {$ref: "#/components/schemas/LockName"}
-    Lease:
+    LeaseInPath:
       name: lease
       in: path
       required: true
-      description: The lease as its holder got it.
+      description: The lease's secret. To read or force-release a lease, its public id is enough.
       schema: {type: string}
-    TokenID: {name: token, in: path, required: true, description: The id of a token., schema: {$ref: "#/components/schemas/TokenID"}}
+    TokenInPath: {name: token, in: path, required: true, description: The id of a token., schema: {$ref: "#/components/schemas/TokenID"}}
     Node: {name: node, in: path, required: true, description: A node by its name., schema: {$ref: "#/components/schemas/NodeName"}}
-    Group: {name: group, in: path, required: true, description: The number of a group., schema: {type: integer, minimum: 0}}
-    Change: {name: change, in: path, required: true, description: The `change` of an answer., schema: {type: string, maxLength: 128}}
-    DryRun: {name: dry_run, in: query, description: Answer what would move and change nothing., schema: {type: boolean, const: true}}
-    Force: {name: force, in: query, description: "Though fewer nodes than replicas are wanted, or too few that are up, would be left.", schema: {type: boolean, const: true}}
+    Group: {name: group, in: path, required: true, description: The number of a group., schema: {type: integer, format: int64, minimum: 0}}
+    ChangeInPath: {name: change, in: path, required: true, description: The id of a change., schema: {type: string, maxLength: 128}}
+    DryRun: {name: dry_run, in: query, description: Return what would move and change nothing., schema: {type: boolean, const: true}}
+    Force: {name: force, in: query, description: "Proceed even if too few nodes, or too few live ones, would remain for the replicas.", schema: {type: boolean, const: true}}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
       description: |
-        1 to 128 printable characters, bare or in double quotes. For two minutes a repeat of the same request gets the first
+        1 to 128 printable characters, bare or in double quotes. For two minutes a retry of the same request gets the first
         success again, as long as what was granted still stands. Refusals are not kept. Path and body are compared by what they
-        mean, not by how they are spelled. A key belongs to a method, a path and a namespace: with another namespace it is
-        another key. Make a new one for each thing that is to be done: two programs that send the same request with the same
+        mean, not by how they are spelled. A key belongs to a method, a path and a namespace: with a lease of another home
+        namespace, or another namespace in the body, it is another key.
+        Use a new key for each operation: two programs that send the same request with the same
         key are taken for one, and both are told that they hold the lock.
         Under `/v1/access`, a retry gets the same token or invitation, or 409 if that is no longer valid. Another body gets
         422. The secret is derived from the key and the `Authorization` header, so use a long random key.
       schema: {type: string}
-    Limit: {name: limit, in: query, description: The size of the page., schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
-    After: {name: after, in: query, description: The `next` of the page before., schema: {type: string, maxLength: 512}}
+    Limit: {name: limit, in: query, description: The size of the page., schema: {type: integer, format: int64, minimum: 1, maximum: 1000, default: 100}}
+    After: {name: after, in: query, description: The `next` of the previous page., schema: {type: string, maxLength: 512}}
 
   headers:
     LockdLease: {description: The `lease` of the body., schema: {type: string}}
     TokenLocation: {description: Where the token can be revoked., schema: {type: string}}
     LockdLeader:
-      description: "If another node's leader decided: its REST address. Check `Lockd-Cluster` there before using it."
+      description: "If another node leads the namespace's group: its REST address. Check `Lockd-Cluster` there before using it."
       schema: {type: string}
-    RetryAfter: {description: When to try again in whole seconds; `retry_after_ms` has it exactly., schema: {type: integer}}
+    RetryAfter: {description: When to try again in whole seconds; `retry_after_ms` has it exactly., schema: {type: integer, format: int64}}
 
   responses:
     ProblemPage: {description: A page that says what went wrong., content: {text/html: {schema: {type: string}}}}
-    Verification:
+    Verified:
       description: Whether the token is current.
+      headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Verification"}}}
     InvalidRequest:
       description: "`invalid_request`: `field` names what is wrong, `detail` says how it should be."
@@ -1293,23 +1370,23 @@ components:
         a page of another origin, or `Host` is no name of this node; `detail` says how to allow it.
         Or a listener without encryption does not serve this request to the client's address.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
-    Plan:
+    Planned:
       description: "With `dry_run`: what would move."
       content: {application/json: {schema: {$ref: "#/components/schemas/Plan"}}}
     Changing:
-      description: The change is queued, or runs at once.
+      description: The change is queued, or running.
       headers:
-        Location: {description: Where the change can be looked at., schema: {type: string}}
+        Location: {description: The URL of the change., schema: {type: string}}
       content: {application/json: {schema: {$ref: "#/components/schemas/ChangeID"}}}
     NotFound:
       description: "`not_found`: there is no such node, group or change."
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     Refused:
       description: |
-        What is asked for is not possible as the cluster is now. `would_lose_quorum`: a group would be left without a
+        The cluster's current state does not allow the request. `would_lose_quorum`: a group would be left without a
         majority of replicas that are up. `too_few_nodes`: replicas would have no node to go to. `last_group`: namespaces
         need at least one. `change_conflict`: a change that is queued or runs is the same or does the opposite, or
-        the token or invitation that the Idempotency-Key created is no longer valid.
+        the token or invitation that the Idempotency-Key created is no longer valid, or the cluster has no CA of its own.
         `not_cancellable`: the change has ended, or cannot be undone safely any more. `cannot_lead`: the node has no replica
         of the group that could lead now. `still_up`: a group to be reset, or one of its lost nodes, is up. `detail` has
         the numbers.
@@ -1323,8 +1400,8 @@ components:
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     HeldOrConflict:
       description: |
-        `lock_held`: others hold it, and did not let go within `wait`. `mode_conflict`: this lease has the lock in another
-        mode or with other permits, or the lock has another limit now. `not_holder`: the Idempotency-Key was answered
+        `lock_held`: others hold it, and did not release it within `wait`. `mode_conflict`: this lease has the lock in another
+        mode or with other permits, or the lock has another limit now. `not_holder`: the Idempotency-Key succeeded
         before, and that grant has been released since.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotHolder:
@@ -1332,6 +1409,9 @@ components:
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     TooLarge:
       description: "`too_large`: the body, the metadata or the list of locks is over its limit."
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    WrongCluster:
+      description: "`wrong_cluster`: the request's `Lockd-Cluster` header names another cluster. Nothing was done."
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     IdempotencyMismatch:
       description: "`idempotency_mismatch`: the key was used for another request."
@@ -1363,32 +1443,33 @@ components:
     LockName: {type: string, minLength: 1, maxLength: 512, description: "At most 512 bytes of UTF-8 without control characters, neither `.` nor `..`."}
     Duration: {type: string, pattern: "^([0-9.]+(ns|us|µs|ms|s|m|h))+$|^0$", examples: ["30s", "1500ms"]}
     AnsweredDuration: {type: string, pattern: "^[0-9]+(ms|s)$"}
-    Token: {type: integer, minimum: 1, maximum: 9007199254740991}
-    Index: {type: integer, minimum: 0, maximum: 9007199254740991}
+    Token: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991}
+    Index: {type: integer, format: int64, minimum: 0, maximum: 9007199254740991}
     Mode: {type: string, enum: [exclusive, shared, permit]}
     Time: {type: string, format: date-time}
     Owner: {type: string, maxLength: 256, description: "Free text, shown to others."}
     Metadata: {type: object, additionalProperties: {type: string}, description: At most 4 KiB of keys and values.}
     LeaseID: {type: string, pattern: "^[0-9a-v]{32}$", description: A lease's name. Knowing it gives no power over the lease.}
     LeaseSecret: {type: string, pattern: "^[0-9a-v]{32}\\.[A-Za-z0-9_-]{22,42}$", description: A lease's id and the proof that this is its holder. Not to be shown to others.}
-    MillisHeard: {type: integer, minimum: 0, description: The time since the last sign of life of the lease's client. Left out where it is not known.}
-    MillisLeft: {type: integer, minimum: 0, description: Left out where it is not known.}
+    MillisHeard: {type: integer, format: int64, minimum: 0, description: The time since the lease's client was last seen. Absent if unknown.}
+    MillisLeft: {type: integer, format: int64, minimum: 0, description: Absent if unknown.}
     MillisWaited:
       type: integer
+      format: int64
       minimum: 0
       description: |
-        How long this request waited; 0 in a repeated success. You may rely on a grant until `waited_ms` + `expires_in_ms`
+        How long this request waited; 0 if a retry returns an earlier success. You may rely on a grant until `waited_ms` + `expires_in_ms`
         after you sent the request, less 2 % and 100 ms.
 
     AcquireRequest:
       type: object
       properties:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
-        ttl: {$ref: "#/components/schemas/Duration", description: "Of a new one-shot lease: 1s to 24h, by default 30s. Not with `lease`."}
+        ttl: {$ref: "#/components/schemas/Duration", description: "For a new one-shot lease: 1s to 24h, by default 30s. Not with `lease`."}
         owner: {$ref: "#/components/schemas/Owner"}
         mode: {$ref: "#/components/schemas/Mode"}
-        permits: {type: integer, minimum: 1, maximum: 1000000, default: 1, description: With mode `permit` only; at most `limit`.}
-        limit: {type: integer, minimum: 1, maximum: 1000000, description: Needed with mode `permit`. How many permits there are.}
+        permits: {type: integer, format: int64, minimum: 1, maximum: 1000000, description: "With mode `permit` only: at most `limit`, and 1 if omitted."}
+        limit: {type: integer, format: int64, minimum: 1, maximum: 1000000, description: Needed with mode `permit`. How many permits there are.}
         resize:
           type: boolean
           default: false
@@ -1404,7 +1485,7 @@ components:
         namespace: {$ref: "#/components/schemas/NamespaceName"}
         lock: {$ref: "#/components/schemas/LockName"}
         mode: {$ref: "#/components/schemas/Mode"}
-        permits: {type: integer, minimum: 1}
+        permits: {type: integer, format: int64, minimum: 1}
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         token: {$ref: "#/components/schemas/Token"}
@@ -1414,7 +1495,7 @@ components:
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
         acquired_at: {$ref: "#/components/schemas/Time"}
         repeated: {$ref: "#/components/schemas/Repeated"}
-    Repeated: {type: boolean, const: true, description: "This answer made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
+    Repeated: {type: boolean, const: true, description: "This request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
     ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken."}
     ReleaseRequest:
       type: object
@@ -1435,13 +1516,13 @@ components:
       required: [token]
       properties:
         token: {$ref: "#/components/schemas/Token"}
-        holders_after: {$ref: "#/components/schemas/Token", description: The `holders_next` of the page before.}
+        holders_after: {$ref: "#/components/schemas/Token", description: The `holders_next` of the previous page.}
     Verification:
       type: object
       required: [valid, current_tokens, last_token]
       properties:
         valid: {type: boolean}
-        current_tokens: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Token"}, description: Those of one page of holders; `valid` knows all.}
+        current_tokens: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Token"}, description: The tokens of one page of holders; `valid` covers all holders.}
         holders_next: {$ref: "#/components/schemas/HoldersNext"}
         last_token: {$ref: "#/components/schemas/Index"}
     ForceReleaseRequest:
@@ -1471,14 +1552,15 @@ components:
               token: {$ref: "#/components/schemas/Token"}
         released_count: {$ref: "#/components/schemas/ReleasedCount"}
 
-    HoldersCount: {type: integer, minimum: 0, description: How many there are. One response lists 100 at most.}
+    HoldersCount: {type: integer, format: int64, minimum: 0, description: How many there are. One response lists 100 at most.}
     HoldersNext:
       type: integer
+      format: int64
       minimum: 1
       description: |
         The token of the last listed holder, if more follow. Read the lock, or verify, with it as `holders_after`. A page
         with much metadata has fewer than 100 holders.
-    ReleasedCount: {type: integer, minimum: 10001, description: "How many were released, if `released` lists only the first 10,000. Absent otherwise."}
+    ReleasedCount: {type: integer, format: int64, minimum: 10001, description: "How many were released, if `released` lists only the first 10,000. Absent otherwise."}
     Holder:
       type: object
       required: [lease_id, owner, mode, permits, token, acquired_at, metadata]
@@ -1486,7 +1568,7 @@ components:
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         owner: {$ref: "#/components/schemas/Owner"}
         mode: {$ref: "#/components/schemas/Mode"}
-        permits: {type: integer, minimum: 1}
+        permits: {type: integer, format: int64, minimum: 1}
         token: {$ref: "#/components/schemas/Token"}
         acquired_at: {$ref: "#/components/schemas/Time"}
         metadata: {$ref: "#/components/schemas/Metadata"}
@@ -1499,10 +1581,10 @@ components:
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         owner: {$ref: "#/components/schemas/Owner"}
         mode: {$ref: "#/components/schemas/Mode"}
-        permits: {type: integer, minimum: 1}
-        position: {type: integer, minimum: 1, description: 1 is next.}
+        permits: {type: integer, format: int64, minimum: 1}
+        position: {type: integer, format: int64, minimum: 1, description: 1 is next.}
         queued_at: {type: string, format: date-time, description: "By the clock of a node; absent if it is not known."}
-        waited_ms: {type: integer, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
+        waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
         metadata: {$ref: "#/components/schemas/Metadata"}
     Lock:
       type: object
@@ -1513,13 +1595,13 @@ components:
         held: {type: boolean}
         reserved: {$ref: "#/components/schemas/Reserved"}
         mode: {$ref: "#/components/schemas/Mode"}
-        limit: {type: integer, minimum: 0, description: "Of mode `permit`, else 0."}
+        limit: {type: integer, format: int64, minimum: 0, description: "For mode `permit`, else 0."}
         holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}}
         holders_count: {$ref: "#/components/schemas/HoldersCount"}
         holders_next: {$ref: "#/components/schemas/HoldersNext"}
         queue: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Waiter"}, description: The first 100.}
-        queue_length: {type: integer, minimum: 0}
-        closed_for_ms: {type: integer, minimum: 0, description: While a lock-delay runs.}
+        queue_length: {type: integer, format: int64, minimum: 0}
+        closed_for_ms: {type: integer, format: int64, minimum: 0, description: While a lock-delay runs.}
         last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted; of a free lock it may be higher.}
         index: {$ref: "#/components/schemas/Index"}
     Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
@@ -1541,7 +1623,7 @@ components:
       required: [waits, deadlocks]
       properties:
         waits: {type: array, items: {$ref: "#/components/schemas/Wait"}}
-        waits_count: {type: integer, minimum: 0, description: All waits; only for callers who may read all locks.}
+        waits_count: {type: integer, format: int64, minimum: 0, description: All waits; only for callers who may read all locks.}
         deadlocks:
           type: array
           items:
@@ -1561,8 +1643,8 @@ components:
                     lock: {$ref: "#/components/schemas/LockName"}
         missing_groups:
           type: array
-          description: Groups that have not answered. The waits of their locks are missing, and all deadlocks if the system group 0 is one of them.
-          items: {type: integer, minimum: 0}
+          description: Groups that did not respond. The waits of their locks are missing, and all deadlocks if the system group 0 is one of them.
+          items: {type: integer, format: int64, minimum: 0}
     Wait:
       type: object
       required: [namespace, lock, lease_id, owner, queued_at, waited_ms, behind, behind_count]
@@ -1572,7 +1654,7 @@ components:
         lease_id: {$ref: "#/components/schemas/LeaseID"}
         owner: {$ref: "#/components/schemas/Owner"}
         queued_at: {$ref: "#/components/schemas/Time"}
-        waited_ms: {type: integer, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
+        waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
         behind:
           type: array
           maxItems: 10
@@ -1583,12 +1665,12 @@ components:
             properties:
               lease_id: {$ref: "#/components/schemas/LeaseID"}
               owner: {$ref: "#/components/schemas/Owner"}
-              held_ms: {type: integer, minimum: 0}
+              held_ms: {type: integer, format: int64, minimum: 0}
               heard_ms: {$ref: "#/components/schemas/MillisHeard"}
-              expires_in_ms: {type: integer, minimum: 1, description: The time that is left of its lease. Left out where it is not known.}
-        behind_count: {type: integer, minimum: 0, description: All holders of the lock.}
+              expires_in_ms: {type: integer, format: int64, minimum: 1, description: The time that is left of its lease. Absent if unknown.}
+        behind_count: {type: integer, format: int64, minimum: 0, description: All holders of the lock.}
         reserved: {type: boolean, description: Present if a multi-lock has reserved the lock.}
-        closed_for_ms: {type: integer, minimum: 1, description: Present while a lock-delay keeps the lock closed.}
+        closed_for_ms: {type: integer, format: int64, minimum: 1, description: Present while a lock-delay keeps the lock closed.}
     Event:
       type: object
       required: [type]
@@ -1694,7 +1776,7 @@ components:
               lock: {$ref: "#/components/schemas/LockName"}
               token: {$ref: "#/components/schemas/Token"}
               reason: {type: string}
-        lost_count: {type: integer, minimum: 1, description: How many there are. Present with `lost`.}
+        lost_count: {type: integer, format: int64, minimum: 1, description: The number of lost locks. Present with `lost`.}
     ChangeTTLRequest:
       type: object
       properties:
@@ -1734,8 +1816,8 @@ components:
               namespace: {$ref: "#/components/schemas/NamespaceName"}
               lock: {$ref: "#/components/schemas/LockName"}
               mode: {$ref: "#/components/schemas/Mode"}
-              permits: {type: integer, minimum: 1, maximum: 1000000}
-              limit: {type: integer, minimum: 1, maximum: 1000000}
+              permits: {type: integer, format: int64, minimum: 1, maximum: 1000000}
+              limit: {type: integer, format: int64, minimum: 1, maximum: 1000000}
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/Duration"}
         owner: {$ref: "#/components/schemas/Owner"}
@@ -1750,7 +1832,7 @@ components:
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
         expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
-        grants: {type: array, items: {$ref: "#/components/schemas/Hold"}, description: In the order asked for.}
+        grants: {type: array, items: {$ref: "#/components/schemas/Hold"}, description: In request order.}
         repeated: {$ref: "#/components/schemas/Repeated"}
     MultilockReleaseRequest:
       type: object
@@ -1789,9 +1871,9 @@ components:
       required: [id, version, node, format, nodes, groups, epoch, moves]
       properties:
         id: {type: string}
-        version: {type: string, description: That of the node that answers.}
-        node: {type: string, description: The node that answers.}
-        format: {type: integer, minimum: 1, description: "What all nodes understand, whatever their versions. It grows when the last node has been upgraded to a version that speaks a newer one, and never goes back."}
+        version: {type: string, description: The version of the responding node.}
+        node: {type: string, description: The responding node.}
+        format: {type: integer, format: int64, minimum: 1, description: "What all nodes understand, whatever their versions. It grows when the last node has been upgraded to a version that speaks a newer one, and never goes back."}
         nodes:
           type: array
           items:
@@ -1814,36 +1896,36 @@ components:
             type: object
             required: [id, leader, replicas, learners, term, applied, namespaces, weight]
             properties:
-              id: {type: integer, minimum: 0, description: 0 is the system's own group.}
+              id: {type: integer, format: int64, minimum: 0, description: 0 is the system's own group.}
               leader: {type: string, description: Empty while none is known.}
               replicas: {type: array, items: {type: string}, description: Those that vote.}
               learners: {type: array, items: {type: string}, description: Those that do not vote yet.}
-              term: {type: integer, minimum: 0}
-              applied: {type: integer, minimum: 0}
-              namespaces: {type: integer, minimum: 0, description: How many have locks or leases.}
-              weight: {type: integer, minimum: 0, description: "Its share of the ring, compared with the others'; 0 of the system's group."}
-        epoch: {type: integer, minimum: 0, description: The version of the ring.}
+              term: {type: integer, format: int64, minimum: 0}
+              applied: {type: integer, format: int64, minimum: 0}
+              namespaces: {type: integer, format: int64, minimum: 0, description: How many have locks or leases.}
+              weight: {type: integer, format: int64, minimum: 0, description: "Its share of the ring, compared with the others'; 0 of the system's group."}
+        epoch: {type: integer, format: int64, minimum: 0, description: The version of the ring.}
         moves: {type: array, items: {$ref: "#/components/schemas/Move"}, description: "Moves of namespaces under way, as this node knows."}
-        insecure: {type: boolean, description: "Whether the node that answers accepts other machines without encryption or without access control. Missing if not."}
+        insecure: {type: boolean, description: "Whether the responding node accepts other machines without encryption or without access control. Missing if not."}
     Progress:
       type: object
       required: [done, total, unit]
       properties:
-        done: {type: integer, minimum: 0}
-        total: {type: integer, minimum: 0, description: It may grow. 0 while it is not known.}
+        done: {type: integer, format: int64, minimum: 0}
+        total: {type: integer, format: int64, minimum: 0, description: It may grow. 0 while it is not known.}
         unit: {type: string, enum: [namespaces, replicas]}
     Move:
       type: object
       required: [move, from, to, state, ranges, progress]
       properties:
-        move: {type: integer, minimum: 1, description: Its number.}
-        from: {type: integer, minimum: 1, description: A group.}
-        to: {type: integer, minimum: 1}
+        move: {type: integer, format: int64, minimum: 1, description: Its number.}
+        from: {type: integer, format: int64, minimum: 1, description: A group.}
+        to: {type: integer, format: int64, minimum: 1}
         state:
           type: string
           enum: [importing, activating, cancelling]
           description: From `activating` on the namespaces are at home in the new group.
-        ranges: {type: integer, minimum: 0, description: Of hashes of namespaces.}
+        ranges: {type: integer, format: int64, minimum: 0, description: Of hashes of namespaces.}
         progress: {$ref: "#/components/schemas/Progress"}
         change: {type: string, description: The change that it is part of.}
     Moves:
@@ -1855,17 +1937,17 @@ components:
       type: object
       required: [add]
       properties:
-        add: {type: integer, minimum: 1, maximum: 1024, description: How many.}
+        add: {type: integer, format: int64, minimum: 1, maximum: 1024, description: How many.}
     WeightRequest:
       type: object
       required: [weight]
       properties:
-        weight: {type: integer, minimum: 1, maximum: 100}
+        weight: {type: integer, format: int64, minimum: 1, maximum: 100}
     ReplicasRequest:
       type: object
       required: [replicas]
       properties:
-        replicas: {type: integer, minimum: 1, maximum: 9}
+        replicas: {type: integer, format: int64, minimum: 1, maximum: 9}
     ResetGroupRequest:
       type: object
       required: [lost, accept_data_loss]
@@ -1891,7 +1973,7 @@ components:
       type: object
       required: [group, leader]
       properties:
-        group: {type: integer, minimum: 0}
+        group: {type: integer, format: int64, minimum: 0}
         leader: {$ref: "#/components/schemas/NodeName"}
     ChangeID:
       type: object
@@ -1907,12 +1989,12 @@ components:
           type: string
           enum:
             [add_groups, remove_group, remove_node, drain_node, undrain_node, add_node, repair, set_replicas, set_weight, reset_group]
-        node: {$ref: "#/components/schemas/NodeName", description: "Of the kinds of nodes."}
-        group: {type: integer, minimum: 1, description: "Of `remove_group` and `reset_group`."}
-        add: {type: integer, minimum: 1, description: "Of `add_groups`: how many."}
-        replicas: {type: integer, minimum: 1, description: "Of `set_replicas`."}
-        weight: {type: integer, minimum: 1, description: "Of `set_weight`."}
-        force: {type: boolean, description: "Of `remove_node`."}
+        node: {$ref: "#/components/schemas/NodeName", description: "For changes of a node."}
+        group: {type: integer, format: int64, minimum: 1, description: "For `remove_group` and `reset_group`."}
+        add: {type: integer, format: int64, minimum: 1, description: "For `add_groups`: how many."}
+        replicas: {type: integer, format: int64, minimum: 1, description: "For `set_replicas`."}
+        weight: {type: integer, format: int64, minimum: 1, description: "For `set_weight`."}
+        force: {type: boolean, description: "For `remove_node`."}
         state: {type: string, enum: [queued, running, done, failed, cancelled]}
         progress: {$ref: "#/components/schemas/Progress"}
         detail: {type: string, description: "For people: what it does or waits for, or what came of it."}
@@ -1927,29 +2009,29 @@ components:
       type: object
       required: [epoch, namespaces, moves, replicas, leaders]
       properties:
-        epoch: {type: integer, minimum: 0, description: The version of the ring that the plan was made from.}
+        epoch: {type: integer, format: int64, minimum: 0, description: The version of the ring that the plan was made from.}
         namespaces:
           type: object
           required: [moved, total]
           properties:
-            moved: {type: integer, minimum: 0}
-            total: {type: integer, minimum: 0}
+            moved: {type: integer, format: int64, minimum: 0}
+            total: {type: integer, format: int64, minimum: 0}
         moves:
           type: array
           items:
             type: object
             required: [from, to, namespaces]
             properties:
-              from: {type: integer, minimum: 1, description: A group.}
-              to: {type: integer, minimum: 1}
-              namespaces: {type: integer, minimum: 0}
+              from: {type: integer, format: int64, minimum: 1, description: A group.}
+              to: {type: integer, format: int64, minimum: 1}
+              namespaces: {type: integer, format: int64, minimum: 0}
         replicas:
           type: array
           items:
             type: object
             required: [group, node, action]
             properties:
-              group: {type: integer, minimum: 0}
+              group: {type: integer, format: int64, minimum: 0}
               node: {$ref: "#/components/schemas/NodeName"}
               action: {type: string, enum: [add, remove]}
         leaders:
@@ -1959,7 +2041,7 @@ components:
             type: object
             required: [group, from, to]
             properties:
-              group: {type: integer, minimum: 0}
+              group: {type: integer, format: int64, minimum: 0}
               from: {type: string, description: A node.}
               to: {type: string}
     Place:
@@ -1967,9 +2049,9 @@ components:
       required: [namespace, group, leader, epoch]
       properties:
         namespace: {$ref: "#/components/schemas/NamespaceName"}
-        group: {type: integer, minimum: 1}
+        group: {type: integer, format: int64, minimum: 1}
         leader: {type: string, description: Empty while none is known.}
-        epoch: {type: integer, minimum: 0}
+        epoch: {type: integer, format: int64, minimum: 0}
     InFlight:
       type: object
       required: [transactions, intents]
@@ -1986,10 +2068,10 @@ components:
               round:
                 type: string
                 enum: [at_once, walk, pivot]
-                description: "While pending: whether all locks are asked for at once, one namespace after the other, or first one that it waits for alone."
+                description: "While pending: whether all locks are requested together, one namespace after the other, or first one that it waits for alone."
               locks:
                 type: array
-                description: In the order asked for.
+                description: In request order.
                 items:
                   type: object
                   required: [namespace, lock]
@@ -2011,7 +2093,7 @@ components:
               lock: {$ref: "#/components/schemas/LockName"}
               age_ms: {$ref: "#/components/schemas/Age"}
     TransactionID: {type: string, pattern: "^[0-9a-f]{16}-[0-9]+$", description: "The hash of its home namespace, and a number there."}
-    Age: {type: integer, minimum: 0, description: How long the group's present leader has known of it; absent where that is not known.}
+    Age: {type: integer, format: int64, minimum: 0, description: How long the group's current leader has known of it. Absent if unknown.}
     Status:
       type: object
       required: [status]
@@ -2057,21 +2139,21 @@ components:
         secured: {type: boolean, description: "If false, everybody may do everything."}
         tokens: {type: array, items: {$ref: "#/components/schemas/AccessToken"}}
         grants: {type: array, items: {$ref: "#/components/schemas/AccessGrant"}}
-        authorities: {type: string, description: "Certificates by which clients trust the nodes, as PEM; absent if the cluster has no authority of its own."}
+        authorities: {type: string, description: "Certificates by which clients trust the nodes, as PEM; absent if the cluster has no CA of its own."}
     InvitationRequest:
       type: object
       required: [node]
       properties:
-        node: {type: string, description: "The name that the new node must have, or the beginning of it with `*`.", example: n2}
-        uses: {type: integer, minimum: 1, maximum: 1000, default: 1}
+        node: {type: string, description: "The name that the new node must have, or the beginning of it with `*`.", examples: [n2]}
+        uses: {type: integer, format: int64, minimum: 1, maximum: 1000, default: 1}
         ttl: {$ref: "#/components/schemas/Duration"}
     Invitation:
       type: object
       required: [invitation, node, uses, expires_at, join]
       properties:
-        invitation: {type: string, example: lockdj_…}
+        invitation: {type: string, examples: [lockdj_…]}
         node: {type: string}
-        uses: {type: integer}
+        uses: {type: integer, format: int64}
         expires_at: {$ref: "#/components/schemas/Time"}
         join: {type: array, items: {type: string}, description: Peer addresses of nodes that accept it.}
     AccessRevocation:
@@ -2114,7 +2196,7 @@ components:
       properties:
         type: {type: string, pattern: "^urn:lockd:error:[a-z_]+$"}
         title: {type: string}
-        status: {type: integer}
+        status: {type: integer, format: int64}
         detail: {type: string, description: "For people: what to do."}
         code:
           type: string
@@ -2144,23 +2226,23 @@ components:
             - would_lose_quorum
             - wrong_cluster
         needs: {$ref: "#/components/schemas/Rule"}
-        field: {type: string, description: "Of `invalid_request`: the member, parameter or header that is wrong."}
-        retry_after_ms: {type: integer, minimum: 1, description: When it is worth trying again.}
+        field: {type: string, description: "For `invalid_request`: the member, parameter or header that is wrong."}
+        retry_after_ms: {type: integer, format: int64, minimum: 1, description: When it is worth trying again.}
         quota:
           type: string
           enum: [group_bytes, caller_leases, caller_waits, caller_rate]
           description: |
-            Of `quota_exceeded`: the quota, if it is a setting of the nodes. After `caller_waits` and `caller_rate`, an
-            earlier request with the same Idempotency-Key may still have succeeded: repeat it.
+            For `quota_exceeded`: the quota, if it is a setting of the nodes. After `caller_waits` and `caller_rate`, an
+            earlier request with the same Idempotency-Key may still have succeeded: retry it.
         reserved: {$ref: "#/components/schemas/Reserved"}
-        holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}, description: "Of `lock_held`."}
+        holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}, description: "For `lock_held`."}
         holders_count: {$ref: "#/components/schemas/HoldersCount"}
         holders_next: {$ref: "#/components/schemas/HoldersNext"}
-        queue_length: {type: integer, minimum: 0}
-        closed_for_ms: {type: integer, minimum: 0}
+        queue_length: {type: integer, format: int64, minimum: 0}
+        closed_for_ms: {type: integer, format: int64, minimum: 0}
         blocked_by:
           type: array
-          description: "Of `lock_held` from a multi-lock: what was in the way; of a try, in the namespace that refused first."
+          description: "For `lock_held` from a multi-lock: the blocking locks; without `wait`, those in the namespace that refused first."
           items:
             type: object
             required: [namespace, lock, holders, holders_count, queue_length]
@@ -2171,14 +2253,14 @@ components:
               holders: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Holder"}}
               holders_count: {$ref: "#/components/schemas/HoldersCount"}
               holders_next: {$ref: "#/components/schemas/HoldersNext"}
-              queue_length: {type: integer, minimum: 0}
-              closed_for_ms: {type: integer, minimum: 0}
+              queue_length: {type: integer, format: int64, minimum: 0}
+              closed_for_ms: {type: integer, format: int64, minimum: 0}
         groups:
           type: array
-          description: "Of `/readyz`: the groups that are not ready."
+          description: "For `/readyz`: the groups that are not ready."
           items:
             type: object
             required: [group, reason]
             properties:
-              group: {type: integer, minimum: 0}
+              group: {type: integer, format: int64, minimum: 0}
               reason: {type: string}

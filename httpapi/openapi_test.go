@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"lockd/api"
-	"lockd/httpapi/webui"
+	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -85,6 +86,17 @@ func (d *document) resolve(node any) any {
 		}
 	}
 	return node
+}
+
+// operation returns the documentation of a route.
+func (d *document) operation(t *testing.T, rt *route) map[string]any {
+	t.Helper()
+	item, _ := d.at("paths", rt.path).(map[string]any)
+	operation, ok := item[strings.ToLower(rt.method)].(map[string]any)
+	if !ok {
+		t.Fatalf("%s %s is not in openapi.yaml", rt.method, rt.path)
+	}
+	return operation
 }
 
 // operations returns the documented statuses by "METHOD path".
@@ -244,7 +256,7 @@ var examples = map[string]example{
 func TestTheServerIsAsDocumented(t *testing.T) {
 	d := readDocument(t)
 	documented := d.operations()
-	for _, rt := range New(Config{MetricsPage: http.NotFoundHandler(), WebPages: webui.New}, new(fakeService)).allRoutes() {
+	for _, rt := range everyRoute() {
 		name := rt.method + " " + rt.path
 		statuses, ok := documented[name]
 		if !ok {
@@ -289,8 +301,9 @@ func answers(t *testing.T, d *document, rt *route, e example) (statuses []int) {
 		d.check(t, rt, a)
 		statuses = append(statuses, a.status)
 	}
-	n := start(t, svc)
+	n := start(t, svc, func(c *Config) { c.ClusterID = func() string { return "ours" } })
 	ask(n, e.path, e.body)
+	ask(n, e.path, e.body, clusterHeader, "another")
 	ask(n, e.path, e.body, "Origin", "http://evil.example")
 	if rt.needs != needsNothing {
 		ask(n, e.path, e.body, "Authorization", "Bearer lockd_nonsense")
@@ -417,5 +430,74 @@ func TestTheDocumentsParameters(t *testing.T) {
 		if _, err := d.compiler.Compile("openapi.json#/components/schemas/" + name); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// Generators name their methods after operationId, and send credentials only where security asks for them.
+func TestOperationsHaveIDsAndSecurity(t *testing.T) {
+	d := readDocument(t)
+	requirements, _ := d.at("security").([]any)
+	if len(requirements) == 0 {
+		t.Error("the document has no security requirements")
+	}
+	for _, requirement := range requirements {
+		for scheme := range requirement.(map[string]any) {
+			if d.at("components", "securitySchemes", scheme) == nil {
+				t.Errorf("the security scheme %s is not defined", scheme)
+			}
+		}
+	}
+	for _, rt := range everyRoute() {
+		operation := d.operation(t, rt)
+		if operation["operationId"] == nil {
+			t.Errorf("%s %s has no operationId", rt.method, rt.path)
+		}
+		// The web pages need no rule themselves, but pass their visitor's credentials to the API.
+		isPublic := rt.needs == needsNothing && !strings.HasPrefix(rt.path, guard.WebPagesPath)
+		own, overrides := operation["security"].([]any)
+		if overrides != isPublic || len(own) > 0 {
+			t.Errorf("%s %s: security is %v, but public is %v", rt.method, rt.path, operation["security"], isPublic)
+		}
+	}
+}
+
+// The server accepts each documented field of a request, and requires a body exactly where the document does. It also
+// accepts the documented defaults, which some generated clients send for the fields that their user did not set.
+func TestRequestBodiesAreAsDocumented(t *testing.T) {
+	d := readDocument(t)
+	for _, rt := range everyRoute() {
+		requestBody, _ := d.operation(t, rt)["requestBody"].(map[string]any)
+		content, _ := requestBody["content"].(map[string]any)
+		media, isJSON := content["application/json"].(map[string]any)
+		if !isJSON {
+			continue
+		}
+		name := rt.method + " " + rt.path
+		t.Run(name, func(t *testing.T) {
+			svc := new(fakeService)
+			if strings.HasPrefix(rt.path, "/v1/access") {
+				svc.policy = adminPolicy()
+			}
+			n, e := start(t, svc), examples[name]
+			isRequired := requestBody["required"] == true
+			if a := n.ask(rt.method, e.path, ""); (a.status == http.StatusBadRequest) != isRequired {
+				t.Errorf("required is %v, but an empty body gets %d %s", isRequired, a.status, a.text)
+			}
+
+			fields := make(map[string]any)
+			for field, schema := range d.resolve(media["schema"]).(map[string]any)["properties"].(map[string]any) {
+				fields[field] = schema.(map[string]any)["default"] // null if there is none
+			}
+			if err := json.Unmarshal([]byte(cmp.Or(e.body, "{}")), &fields); err != nil {
+				t.Fatal(err)
+			}
+			body, err := json.Marshal(fields)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if a := n.ask(rt.method, e.path, string(body)); a.status >= http.StatusBadRequest {
+				t.Errorf("%s gets %d %s", body, a.status, a.text)
+			}
+		})
 	}
 }
