@@ -22,8 +22,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "Most nodes of lockd do not answer"
-          description: "The cluster needs a majority of its nodes. Number of those that answer: {{ $value }}."
+          summary: "Half or more of the lockd nodes are down"
+          description: "The cluster needs a majority of its nodes. Nodes that respond: {{ $value }}."
           runbook_url: docs/runbook.md#lockdnomajority
 
       - alert: LockdAcquiresFail
@@ -32,8 +32,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "Acquires of lockd fail"
-          description: "{{ $value | humanizePercentage }} of all acquires are answered with unavailable or outcome_unknown."
+          summary: "lockd acquires are failing"
+          description: "{{ $value | humanizePercentage }} of all acquires fail with unavailable or outcome_unknown."
           runbook_url: docs/runbook.md#lockdacquiresfail
 
       - alert: LockdNodeDown
@@ -41,8 +41,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "The node {{ $labels.instance }} of lockd is down"
-          description: "{{ $labels.instance }} does not answer. The cluster works on, but survives fewer further failures."
+          summary: "lockd node {{ $labels.instance }} is down"
+          description: "{{ $labels.instance }} does not respond. The cluster tolerates fewer failures."
           runbook_url: docs/runbook.md#lockdnodedown
 
       - alert: LockdElections
@@ -50,8 +50,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Group {{ $labels.group }} of lockd changes its leader again and again"
-          description: "There were {{ $value | humanize }} elections in group {{ $labels.group }} within 15 minutes. Each one stops the group for about a second."
+          summary: "Group {{ $labels.group }} of lockd keeps changing its leader"
+          description: "There were {{ $value | humanize }} elections in group {{ $labels.group }} within 15 minutes. Each one briefly stalls the group."
           runbook_url: docs/runbook.md#lockdelections
 
       # Only for peers that Prometheus can reach: LockdNodeDown tells of the others.
@@ -60,7 +60,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} cannot reach the node {{ $labels.peer }} of lockd"
+          summary: "lockd node {{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "Both nodes are up, but {{ $labels.instance }} has no connection to {{ $labels.peer }}."
           runbook_url: docs/runbook.md#lockdpeerunreachable
 
@@ -69,7 +69,7 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "The disk of {{ $labels.instance }} makes lockd slow"
+          summary: "The disk of lockd node {{ $labels.instance }} is slow"
           description: "One in a hundred writes of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer, and changes of locks wait for it."
           runbook_url: docs/runbook.md#lockdslowdisk
 
@@ -80,7 +80,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "Clients of lockd die with their locks{{ with $labels.namespace }} in the namespace {{ . }}{{ end }}"
+          summary: "lockd clients let their locks expire{{ with $labels.namespace }} in the namespace {{ . }}{{ end }}"
           description: "{{ $value | humanizePercentage }} of the locks are not released by their holders, but expire. Others wait for these locks until then."
           runbook_url: docs/runbook.md#lockdholdersdie
 
@@ -99,7 +99,7 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "A client waits long for a lock in group {{ $labels.group }} of lockd"
+          summary: "A client has waited long for a lock in group {{ $labels.group }} of lockd"
           description: "The oldest request in group {{ $labels.group }} has waited for {{ $value | humanizeDuration }}."
           runbook_url: docs/runbook.md#lockdlongwait
 
@@ -108,8 +108,8 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "Clients of lockd wait for each other"
-          description: "There are {{ $value }} circles of leases that wait for each other's locks. None can go on, unless one lease serves several jobs."
+          summary: "lockd clients are deadlocked"
+          description: "There are {{ $value }} cycles of leases that wait for each other's locks. None can continue, unless one lease serves several jobs."
           runbook_url: docs/runbook.md#lockddeadlock
 
       # The node that has served the last backup may be down or gone, so its earlier values count too.
@@ -118,7 +118,7 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "lockd has no new backup"
+          summary: "lockd has no recent backup"
           description: "{{ if $value }}The last complete backup was made at {{ $value | humanizeTimestamp }}.{{ else }}There has never been a complete backup.{{ end }}"
           runbook_url: docs/runbook.md#lockdnobackup
 
@@ -127,7 +127,7 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "A certificate of the node {{ $labels.instance }} of lockd expires"
+          summary: "A certificate of lockd node {{ $labels.instance }} expires soon"
           description: "The certificate of {{ $labels.instance }} for {{ $labels.use }} is valid for {{ $value | humanizeDuration }}."
           runbook_url: docs/runbook.md#lockdcertificateexpires
 
@@ -136,8 +136,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "An access token of lockd expires"
-          description: "The first caller has no valid token any more in {{ $value | humanizeDuration }}. lockd access list shows which."
+          summary: "A lockd access token expires soon"
+          description: "A caller's last token expires in {{ $value | humanizeDuration }}. lockd access list shows which."
           runbook_url: docs/runbook.md#lockdtokenexpires
 
       - alert: LockdDiskFull
@@ -145,6 +145,6 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "The disk of the node {{ $labels.instance }} of lockd is almost full"
-          description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node ends when the disk is full."
+          summary: "The disk of lockd node {{ $labels.instance }} is almost full"
+          description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node exits when the disk is full."
           runbook_url: docs/runbook.md#lockddiskfull

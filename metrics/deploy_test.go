@@ -55,23 +55,30 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	}
 }
 
-func TestEveryAlertSaysWhatToDo(t *testing.T) {
-	var rules struct {
-		Groups []struct {
-			Rules []struct {
-				Alert, For          string
-				Labels, Annotations map[string]string
-			}
-		}
-	}
-	if err := yaml.Unmarshal(readFile(t, rulesFile), &rules); err != nil {
+type alertRule struct {
+	Alert, For          string
+	Labels, Annotations map[string]string
+}
+
+func readAlertRules(t *testing.T) (rules []alertRule) {
+	t.Helper()
+	var file struct{ Groups []struct{ Rules []alertRule } }
+	if err := yaml.Unmarshal(readFile(t, rulesFile), &file); err != nil {
 		t.Fatal(err)
 	}
-	tests, runbook := string(readFile(t, "../deploy/lockd.rules_test.yml")), string(readFile(t, "../docs/runbook.md"))
-	if sections := strings.Count(runbook, "\n## Lockd"); sections != len(rules.Groups[0].Rules) {
-		t.Errorf("the runbook has sections for %d alerts, but there are %d", sections, len(rules.Groups[0].Rules))
+	for _, group := range file.Groups {
+		rules = append(rules, group.Rules...)
 	}
-	for _, r := range rules.Groups[0].Rules {
+	return rules
+}
+
+func TestEveryAlertSaysWhatToDo(t *testing.T) {
+	rules := readAlertRules(t)
+	tests, runbook := string(readFile(t, "../deploy/lockd.rules_test.yml")), string(readFile(t, "../docs/runbook.md"))
+	if sections := strings.Count(runbook, "\n## Lockd"); sections != len(rules) {
+		t.Errorf("the runbook has sections for %d alerts, but there are %d", sections, len(rules))
+	}
+	for _, r := range rules {
 		if s := r.Labels["severity"]; s != "page" && s != "ticket" {
 			t.Errorf("%s has the severity %q", r.Alert, s)
 		}

@@ -63,10 +63,15 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	reg := m.registerer
 	waitBuckets := prometheus.ExponentialBuckets(100e-6, 4, 13) // from 0.1 ms to 28 minutes
 	holdBuckets := prometheus.ExponentialBuckets(1e-3, 4, 14)   // from 1 ms to 19 hours
-	acquires := newCounterVec(reg, "lockd_acquires_total", "Acquires answered by this node, by outcome. A multi-lock counts once, in the namespace of its first lock.", "outcome", "namespace")
-	waits := newHistogramVec(reg, "lockd_acquire_wait_duration_seconds", "How long granted acquires had waited in the queue of their lock.", waitBuckets, "namespace")
-	releases := newCounterVec(reg, "lockd_releases_total", "Locks whose holder has released them or lost them while this node led their group, by reason.", "reason", "namespace")
-	holds := newHistogramVec(reg, "lockd_hold_duration_seconds", "Time from the grant of a lock to its release, for those of lockd_releases_total.", holdBuckets, "namespace")
+	acquires := newCounterVec(reg, "lockd_acquires_total",
+		"Acquires served by this node, by outcome. A multi-lock counts once, in the namespace of its first lock.",
+		"outcome", "namespace")
+	waits := newHistogramVec(reg, "lockd_acquire_wait_duration_seconds",
+		"Time that acquires spent queued before they were granted.", waitBuckets, "namespace")
+	releases := newCounterVec(reg, "lockd_releases_total",
+		"Locks released, expired or taken away while this node led their group.", "reason", "namespace")
+	holds := newHistogramVec(reg, "lockd_hold_duration_seconds",
+		"Time from the grant of a lock to its release or expiry.", holdBuckets, "namespace")
 	metricsOf := func(namespace string) *namespaceMetrics {
 		n := &namespaceMetrics{waitDuration: waits.WithLabelValues(namespace), holdDuration: holds.WithLabelValues(namespace)}
 		for outcome, name := range acquireOutcomeNames {
@@ -81,7 +86,8 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	for _, namespace := range namespaces {
 		m.namedNamespaces[namespace] = metricsOf(namespace)
 	}
-	keepalives := newCounterVec(reg, "lockd_keepalives_total", "Leases in the keepalives that this node has answered, by outcome.", "outcome")
+	keepalives := newCounterVec(reg, "lockd_keepalives_total",
+		"Lease renewals served by this node, by outcome. Each lease of a batch counts.", "outcome")
 	for outcome, name := range keepaliveOutcomeNames {
 		m.keepaliveCounters[outcome] = keepalives.WithLabelValues(name)
 	}

@@ -57,16 +57,30 @@ var quotaNames = []string{"group_bytes", "caller_leases", "caller_waits", "calle
 // all others, which is no label in Prometheus.
 func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 	m := &Metrics{
-		registerer:       reg,
-		requestCounters:  newCounterVec(reg, "lockd_http_requests_total", "REST requests answered, by route, method and status.", "route", "method", "code"),
-		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds", "Time from a request's headers to the end of its answer, for requests that have not waited for a lock or a change.", fastBuckets(), "route", "method"),
-		phaseDurations:   make(map[string][2]prometheus.Observer),
-		fsyncDuration:    promauto.With(reg).NewHistogram(prometheus.HistogramOpts{Name: "lockd_fsync_duration_seconds", Help: "Time of a durable write of the store, which all groups of the node share.", Buckets: fastBuckets()}),
-		applyDuration:    newHistogramVec(reg, "lockd_apply_duration_seconds", "Time of one turn of a group in which it applied entries.", fastBuckets(), "group"),
-		droppedLines:     promauto.With(reg).NewCounter(prometheus.CounterOpts{Name: "lockd_log_dropped_lines_total", Help: "Log lines dropped because the log output was too slow."}),
-		quotaRefusals:    newCounterVec(reg, "lockd_quota_refusals_total", "Requests to this node that were refused because they exceed a quota.", "quota"),
+		registerer: reg,
+		requestCounters: newCounterVec(reg, "lockd_http_requests_total",
+			"REST requests served, by route, method and status code.", "route", "method", "code"),
+		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds",
+			"Latency of REST requests, excluding requests that waited for a lock or a change.",
+			fastBuckets(), "route", "method"),
+		phaseDurations: make(map[string][2]prometheus.Observer),
+		fsyncDuration: promauto.With(reg).NewHistogram(prometheus.HistogramOpts{
+			Name:    "lockd_fsync_duration_seconds",
+			Help:    "Latency of durable writes to the store, which all groups of the node share.",
+			Buckets: fastBuckets(),
+		}),
+		applyDuration: newHistogramVec(reg, "lockd_apply_duration_seconds",
+			"Time taken to apply a batch of log entries.", fastBuckets(), "group"),
+		droppedLines: promauto.With(reg).NewCounter(prometheus.CounterOpts{
+			Name: "lockd_log_dropped_lines_total",
+			Help: "Log lines dropped because the log output was too slow.",
+		}),
+		quotaRefusals: newCounterVec(reg, "lockd_quota_refusals_total",
+			"Requests that this node refused because they exceeded a quota.", "quota"),
 	}
-	phases := newHistogramVec(reg, "lockd_transaction_phase_duration_seconds", "Time of a phase of transactions that this node coordinates, for each participant separately.", fastBuckets(), "phase")
+	phases := newHistogramVec(reg, "lockd_transaction_phase_duration_seconds",
+		"Duration of each phase of the transactions that this node coordinates, per participant.",
+		fastBuckets(), "phase")
 	deprecatedPhases := newDeprecatedPhaseDurations(reg)
 	for _, name := range transactionPhases {
 		m.phaseDurations[name] = [2]prometheus.Observer{phases.WithLabelValues(name), deprecatedPhases.WithLabelValues(name)}

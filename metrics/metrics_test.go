@@ -68,7 +68,7 @@ func TestEveryMetricHasTheLockdPrefix(t *testing.T) {
 // Prometheus expects that they never decrease.
 func TestStateOfAGroupComesFromItsLeaderAlone(t *testing.T) {
 	want := `
-# HELP lockd_grants_total Locks granted, each with a new fencing token, while this node led.
+# HELP lockd_grants_total Locks granted with a new fencing token while this node led the group.
 # TYPE lockd_grants_total counter
 lockd_grants_total{group="1"} 9
 lockd_grants_total{group="2"} 4
@@ -76,7 +76,7 @@ lockd_grants_total{group="2"} 4
 # TYPE lockd_group_leading gauge
 lockd_group_leading{group="1"} 1
 lockd_group_leading{group="2"} 0
-# HELP lockd_held_locks Locks held in the group; reported by the node of its leader only.
+# HELP lockd_held_locks Locks held in the group. Leader only.
 # TYPE lockd_held_locks gauge
 lockd_held_locks{group="1"} 7
 `
@@ -88,13 +88,13 @@ lockd_held_locks{group="1"} 7
 
 func TestTransactionsAreCountedByOutcome(t *testing.T) {
 	want := `
-# HELP lockd_oldest_intent_seconds Time since the leader learned of the oldest intent of a transaction of another group, 0 if there is none; reported by its node only.
+# HELP lockd_oldest_intent_seconds Time since the leader first saw the oldest reservation for another group's transaction, or 0. Leader only.
 # TYPE lockd_oldest_intent_seconds gauge
 lockd_oldest_intent_seconds{group="1"} 1.5
-# HELP lockd_transactions_in_flight Transactions of the home group that are pending, or committed and not yet finished in all groups; reported by the node of its leader only.
+# HELP lockd_transactions_in_flight Transactions of this home group that are pending, or committed but unfinished. Leader only.
 # TYPE lockd_transactions_in_flight gauge
 lockd_transactions_in_flight{group="1"} 2
-# HELP lockd_transactions_total Rounds of transactions decided while this node led their home group. A restarted transaction continues in another round.
+# HELP lockd_transactions_total Transaction rounds decided while this node led their home group. A restart begins a new round.
 # TYPE lockd_transactions_total counter
 lockd_transactions_total{group="1",outcome="aborted"} 1
 lockd_transactions_total{group="1",outcome="committed"} 5
@@ -112,7 +112,7 @@ lockd_transactions_total{group="2",outcome="restarted"} 0
 // The owner of a namespace sees its metrics alone, and sums still include all namespaces.
 func TestOnlyNamedNamespacesHaveALabel(t *testing.T) {
 	want := `
-# HELP lockd_releases_total Locks whose holder has released them or lost them while this node led their group, by reason.
+# HELP lockd_releases_total Locks released, expired or taken away while this node led their group.
 # TYPE lockd_releases_total counter
 lockd_releases_total{namespace="",reason="expired"} 0
 lockd_releases_total{namespace="",reason="forced"} 0
@@ -133,7 +133,7 @@ func TestStoreMetricsAreNaNAfterAnError(t *testing.T) {
 # HELP lockd_last_backup_timestamp_seconds Unix time of the last complete backup that this node has served, 0 if there was none.
 # TYPE lockd_last_backup_timestamp_seconds gauge
 lockd_last_backup_timestamp_seconds 0
-# HELP lockd_store_free_bytes Free bytes of the file system with the data directory.
+# HELP lockd_store_free_bytes Free space on the file system of the data directory.
 # TYPE lockd_store_free_bytes gauge
 lockd_store_free_bytes NaN
 `
@@ -165,7 +165,7 @@ func TestRouteCountsByStatus(t *testing.T) {
 		route.ObserveRequest(status, time.Millisecond)
 	}
 	want := `
-# HELP lockd_http_requests_total REST requests answered, by route, method and status.
+# HELP lockd_http_requests_total REST requests served, by route, method and status code.
 # TYPE lockd_http_requests_total counter
 lockd_http_requests_total{code="0",method="GET",route="/x"} 2
 lockd_http_requests_total{code="200",method="GET",route="/x"} 2

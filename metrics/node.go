@@ -35,20 +35,25 @@ func (m *Metrics) AddNodeMetricsFunc(n ProcessInfo, isInsecure func() bool, epoc
 	m.addGauge("lockd_node_info", "The node's name; always 1.", prometheus.Labels{"node": n.Name}, one)
 	m.addGauge("lockd_insecure", "1 if the node accepts other machines without encryption or access control, else 0.", nil,
 		func() float64 { return boolToFloat(n.IsInsecure || isInsecure()) })
-	m.addGauge("lockd_ring_epoch", "Version of the hash ring that this node routes by.", nil, func() float64 { return float64(epoch()) })
-	m.addGauge("lockd_groups", "Raft groups of the cluster, the system group included, as this node knows them.", nil, func() float64 { return float64(groups()) })
+	m.addGauge("lockd_ring_epoch",
+		"Version of the hash ring that this node uses for routing.", nil, func() float64 { return float64(epoch()) })
+	m.addGauge("lockd_groups",
+		"Raft groups known to this node, including the system group.",
+		nil, func() float64 { return float64(groups()) })
 }
 
 // AddDeadlocks adds the number of known deadlocks, which is read at scrape time. Call it once.
 func (m *Metrics) AddDeadlocks(count func() int) {
-	m.addGauge("lockd_deadlocks", "Circles of leases that wait for each other; reported by the node that leads group 0, and 0 elsewhere.", nil, func() float64 { return float64(count()) })
+	m.addGauge("lockd_deadlocks",
+		"Cycles of leases that wait for each other. 0 except on the leader of the system group.",
+		nil, func() float64 { return float64(count()) })
 }
 
 // AddStoreMetrics adds the free space for the node's data, and the time of the last backup, both
 // read at scrape time. Their value is NaN if a function returns an error. The zero time means
 // that there was no backup. Call it once.
 func (m *Metrics) AddStoreMetrics(freeBytes func() (uint64, error), lastBackup func() (time.Time, error)) {
-	m.addGauge("lockd_store_free_bytes", "Free bytes of the file system with the data directory.", nil, func() float64 {
+	m.addGauge("lockd_store_free_bytes", "Free space on the file system of the data directory.", nil, func() float64 {
 		free, err := freeBytes()
 		if err != nil {
 			return math.NaN()
@@ -76,12 +81,13 @@ func (m *Metrics) AddCertificate(use string, expiresAt func() time.Time) {
 // AddAccessTokens adds the time from which the first caller has no valid token any more, which
 // is read at scrape time. The zero time means that there are no tokens. Call it once.
 func (m *Metrics) AddAccessTokens(firstExpiry func() time.Time) {
-	m.addGauge("lockd_access_token_expires_seconds", "Unix time from which the first caller has no valid access token any more; +Inf without tokens.", nil, func() float64 {
-		if first := firstExpiry(); !first.IsZero() {
-			return unixSeconds(first)
-		}
-		return math.Inf(1)
-	})
+	m.addGauge("lockd_access_token_expires_seconds",
+		"Earliest Unix time at which a caller's last access token expires; +Inf without tokens.", nil, func() float64 {
+			if first := firstExpiry(); !first.IsZero() {
+				return unixSeconds(first)
+			}
+			return math.Inf(1)
+		})
 }
 
 func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }

@@ -90,18 +90,23 @@ func (s *GroupSample) collect(out chan<- prometheus.Metric) {
 	w := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group)}}
 	w.gauge("lockd_group_has_leader", "1 if this node knows a leader of the group.", boolToFloat(s.HasLeader))
 	w.gauge("lockd_group_leading", "1 if this node leads the group.", boolToFloat(s.IsLeading))
-	w.gauge("lockd_group_term", "Raft term of the group as this node knows it.", float64(s.Term))
-	w.gauge("lockd_group_commit_index", "Last index of the group's log that this node knows to be committed.", float64(s.CommitIndex))
-	w.gauge("lockd_group_applied_index", "Last index of the group's log that this node has applied.", float64(s.AppliedIndex))
-	w.gauge("lockd_group_log_bytes", "Size of the group's log behind its last snapshot.", float64(s.LogBytes))
+	w.gauge("lockd_group_term", "Current raft term of the group on this node.", float64(s.Term))
+	w.gauge("lockd_group_commit_index",
+		"Highest log index that this node knows to be committed.", float64(s.CommitIndex))
+	w.gauge("lockd_group_applied_index", "Highest log index that this node has applied.", float64(s.AppliedIndex))
+	w.gauge("lockd_group_log_bytes", "Size of the group's log since its last snapshot.", float64(s.LogBytes))
 	w.gauge("lockd_group_snapshot_bytes", "Size of the group's last snapshot.", float64(s.SnapshotBytes))
 	w.counter("lockd_group_proposals_total", "Entries proposed by this node.", s.Proposals)
-	w.counter("lockd_group_refused_messages_total", "Raft messages from other nodes that this node refused because no correct replica sends them.", s.RefusedMessages)
-	w.counter("lockd_grants_total", "Locks granted, each with a new fencing token, while this node led.", s.State.GrantCount)
-	w.counter("lockd_transaction_status_queries_total", "Queries to other groups for the status of a transaction, while this node led.", s.State.StatusQueries)
+	w.counter("lockd_group_refused_messages_total",
+		"Raft messages rejected as invalid. A correct peer never sends one.", s.RefusedMessages)
+	w.counter("lockd_grants_total",
+		"Locks granted with a new fencing token while this node led the group.", s.State.GrantCount)
+	w.counter("lockd_transaction_status_queries_total",
+		"Queries to other groups for a transaction's status while this node led the group.", s.State.StatusQueries)
 	for outcome, count := range map[string]uint64{"committed": s.State.CommitCount, "aborted": s.State.AbortCount, "restarted": s.State.RestartCount} {
 		decided := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group), "outcome": outcome}}
-		decided.counter("lockd_transactions_total", "Rounds of transactions decided while this node led their home group. A restarted transaction continues in another round.", count)
+		decided.counter("lockd_transactions_total",
+			"Transaction rounds decided while this node led their home group. A restart begins a new round.", count)
 	}
 	if s.IsLeading {
 		s.State.writeGauges(w)
@@ -110,17 +115,26 @@ func (s *GroupSample) collect(out chan<- prometheus.Metric) {
 }
 
 func (s *DataGroupSample) writeGauges(w sampleWriter) {
-	w.gauge("lockd_held_locks", "Locks held in the group; reported by the node of its leader only.", float64(s.HeldLocks))
-	w.gauge("lockd_leases", "Live leases of the group; reported by the node of its leader only.", float64(s.Leases))
-	w.gauge("lockd_waiters", "Requests in queues of the group's locks; reported by the node of its leader only.", float64(s.Waiters))
-	w.gauge("lockd_oldest_wait_seconds", "Age of the oldest request in the queues of the group's locks, 0 if there is none; reported by the node of its leader only.", s.OldestWait.Seconds())
-	w.gauge("lockd_idempotency_keys", "Requests whose outcome the group remembers, under an Idempotency-Key or a number; reported by the node of its leader only.", float64(s.IdempotencyKeys))
-	w.gauge("lockd_group_state_bytes", "Memory of the group's leases, locks and waiting requests, which --max-group-bytes limits; reported by the node of its leader only.", float64(s.Bytes))
-	w.gauge("lockd_fencing_token", "The group's last fencing token; reported by the node of its leader only.", float64(s.LastToken))
-	w.gauge("lockd_transactions_in_flight", "Transactions of the home group that are pending, or committed and not yet finished in all groups; reported by the node of its leader only.", float64(s.Transactions))
-	w.gauge("lockd_ending_leases", "Ended leases whose end other groups have not acknowledged yet; reported by the node that leads their home group only.", float64(s.EndedLeases))
-	w.gauge("lockd_intents", "Locks of the group that are reserved for transactions; reported by the node of its leader only.", float64(s.Intents))
-	w.gauge("lockd_oldest_intent_seconds", "Time since the leader learned of the oldest intent of a transaction of another group, 0 if there is none; reported by its node only.", s.OldestIntent.Seconds())
+	w.gauge("lockd_held_locks", "Locks held in the group. Leader only.", float64(s.HeldLocks))
+	w.gauge("lockd_leases", "Live leases in the group. Leader only.", float64(s.Leases))
+	w.gauge("lockd_waiters", "Requests queued for the group's locks. Leader only.", float64(s.Waiters))
+	w.gauge("lockd_oldest_wait_seconds",
+		"Age of the oldest queued request, or 0. Leader only.", s.OldestWait.Seconds())
+	w.gauge("lockd_idempotency_keys",
+		"Request outcomes that the group remembers for retries. Leader only.", float64(s.IdempotencyKeys))
+	w.gauge("lockd_group_state_bytes",
+		"Memory used by the group's leases, locks and waiters, limited by --max-group-bytes. Leader only.",
+		float64(s.Bytes))
+	w.gauge("lockd_fencing_token", "The group's latest fencing token. Leader only.", float64(s.LastToken))
+	w.gauge("lockd_transactions_in_flight",
+		"Transactions of this home group that are pending, or committed but unfinished. Leader only.",
+		float64(s.Transactions))
+	w.gauge("lockd_ending_leases",
+		"Expired or revoked leases that other groups have yet to acknowledge. Leader only.", float64(s.EndedLeases))
+	w.gauge("lockd_intents", "Locks reserved for transactions. Leader only.", float64(s.Intents))
+	w.gauge("lockd_oldest_intent_seconds",
+		"Time since the leader first saw the oldest reservation for another group's transaction, or 0. Leader only.",
+		s.OldestIntent.Seconds())
 }
 
 // PeerSample describes the link to another node at scrape time.
@@ -137,9 +151,11 @@ func (m *Metrics) AddPeerMetrics(source func() []PeerSample) {
 	m.registerer.MustRegister(scrapeCollector(func(out chan<- prometheus.Metric) {
 		for _, s := range source() {
 			w := sampleWriter{out, prometheus.Labels{"peer": s.Node}}
-			w.gauge("lockd_peer_connected", "1 while there is a link to the node.", boolToFloat(s.Connected))
-			w.counter("lockd_peer_sent_messages_total", "Raft messages given to the link to the node.", s.SentMessages)
-			w.counter("lockd_peer_dropped_messages_total", "Raft messages dropped because the node could not be reached or did not keep up.", s.DroppedMessages)
+			w.gauge("lockd_peer_connected", "1 if this node is connected to the peer.", boolToFloat(s.Connected))
+			w.counter("lockd_peer_sent_messages_total",
+				"Raft messages queued for sending to the peer.", s.SentMessages)
+			w.counter("lockd_peer_dropped_messages_total",
+				"Raft messages dropped because the peer was unreachable or too slow.", s.DroppedMessages)
 		}
 	}))
 }

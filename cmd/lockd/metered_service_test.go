@@ -56,7 +56,7 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 		}
 	}
 	want := `
-# HELP lockd_acquires_total Acquires answered by this node, by outcome. A multi-lock counts once, in the namespace of its first lock.
+# HELP lockd_acquires_total Acquires served by this node, by outcome. A multi-lock counts once, in the namespace of its first lock.
 # TYPE lockd_acquires_total counter
 lockd_acquires_total{namespace="",outcome="cancelled"} 1
 lockd_acquires_total{namespace="",outcome="granted"} 1
@@ -64,7 +64,7 @@ lockd_acquires_total{namespace="",outcome="held"} 1
 lockd_acquires_total{namespace="",outcome="refused"} 1
 lockd_acquires_total{namespace="",outcome="unavailable"} 2
 lockd_acquires_total{namespace="",outcome="unknown"} 1
-# HELP lockd_quota_refusals_total Requests to this node that were refused because they exceed a quota.
+# HELP lockd_quota_refusals_total Requests that this node refused because they exceeded a quota.
 # TYPE lockd_quota_refusals_total counter
 lockd_quota_refusals_total{quota="caller_leases"} 1
 lockd_quota_refusals_total{quota="caller_rate"} 0
