@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"lockd/api"
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
@@ -105,7 +106,7 @@ func awaitNodes(t *testing.T, c *proc.Cluster, up int) {
 	})
 }
 
-// TestRunbook follows docs/runbook.md from its beginning to its end on one cluster.
+// TestRunbook follows docs/runbook.md from its beginning to its end. All alerts share one cluster.
 func TestRunbook(t *testing.T) {
 	t.Parallel()
 	c := proc.StartCluster(t, proc.Options{})
@@ -116,15 +117,30 @@ func TestRunbook(t *testing.T) {
 	if err := os.WriteFile(host.dir+"/journalctl", []byte("#!/bin/sh\ncat journal\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	sections := strings.Split(readDocument(t, "docs/runbook.md"), "\n## Lockd")[1:]
-	for _, section := range sections {
-		name, text, _ := strings.Cut("Lockd"+section, "\n")
-		t.Run(name, func(t *testing.T) {
-			if fault := runbookFaults[name]; fault != nil {
+	var headings []string
+	sections := make(map[string][]*manual.Block)
+	for _, b := range manual.Blocks(t, "docs/runbook.md", "") {
+		heading := b.Headings[1]
+		if sections[heading] == nil {
+			headings = append(headings, heading)
+		}
+		sections[heading] = append(sections[heading], b)
+	}
+	for heading := range runbookFaults {
+		if sections[heading] == nil {
+			t.Errorf("the runbook has no commands for %s", heading)
+		}
+	}
+	t.Run("credentials", func(t *testing.T) { followRunbookCredentials(t, sections[headings[0]]) })
+	for _, alert := range headings[1:] {
+		t.Run(alert, func(t *testing.T) {
+			if fault := runbookFaults[alert]; fault != nil {
 				fault(t, c)
 			}
-			for _, s := range runbookSteps(text) {
-				host.follow(t, s)
+			for _, b := range sections[alert] {
+				for _, s := range runbookSteps(t, b) {
+					host.follow(t, s)
+				}
 			}
 		})
 	}
@@ -133,25 +149,45 @@ func TestRunbook(t *testing.T) {
 	}
 }
 
+// followRunbookCredentials runs the runbook's introduction against a secured node.
+func followRunbookCredentials(t *testing.T, blocks []*manual.Block) {
+	remote, local, readiness := blocks[0], blocks[1], blocks[2]
+	address := proc.FreeAddress(t)
+	shell := manual.NewShell(t, proc.BuildBinary(t))
+	shell.Rewrite = func(text string) string {
+		text = regexp.MustCompile(`(n\d\.example\.com|127\.0\.0\.1):8080`).ReplaceAllString(text, address)
+		return strings.ReplaceAll(text, "/var/lib/lockd", "data")
+	}
+	shell.Script("lockd serve --secure --data-dir data --listen " + address +
+		" --peer-listen " + proc.FreeAddress(t) + " &")
+	proc.Eventually(t, proc.Patience, "the node is ready", func() bool {
+		return exec.Command("curl", "-fsk", "https://"+address+"/readyz").Run() == nil
+	})
+	if response := shell.Run(readiness); !strings.Contains(response, "ready") {
+		t.Errorf("/readyz without a token: %s", response)
+	}
+	shell.Run(local)
+	shell.Script("lockd access ca >ca.pem; cp data/admin.token .; unset LOCKD_DATA_DIR")
+	shell.Run(remote)
+}
+
 // runbookStep is a command with the lines that the document shows of its output.
 type runbookStep struct {
 	node, command string // node: where it runs, or ""
 	output        []string
 }
 
-var runbookPrompt = regexp.MustCompile(`^(n\d)?\$ (.+)$`)
+var runbookPrompt = regexp.MustCompile(`(?m)^(n\d)?\$ `)
 
-func runbookSteps(section string) (steps []runbookStep) {
-	for _, block := range strings.Split(section, "```console\n")[1:] {
-		block, _, _ = strings.Cut(block, "```")
-		for line := range strings.Lines(block) {
-			line = strings.TrimSpace(line)
-			if m := runbookPrompt.FindStringSubmatch(line); m != nil {
-				steps = append(steps, runbookStep{node: m[1], command: m[2]})
-			} else if last := len(steps) - 1; line != "" {
-				steps[last].output = append(steps[last].output, line)
-			}
-		}
+// runbookSteps returns the steps of a console block, whose prompts may name a node, as in "n3$".
+func runbookSteps(t *testing.T, b *manual.Block) (steps []runbookStep) {
+	t.Helper()
+	for _, s := range manual.ConsoleSteps(runbookPrompt.ReplaceAllString(b.Text(), "$$ ${1}:")) {
+		node, command, _ := strings.Cut(strings.TrimSpace(s.Command), ":")
+		steps = append(steps, runbookStep{node, command, slices.Collect(strings.Lines(s.Output))})
+	}
+	if len(steps) == 0 {
+		t.Fatalf("%s:%d has no prompt", b.Page, b.Line)
 	}
 	return steps
 }

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -20,22 +19,14 @@ import (
 	"lockd/internal/testing/soak"
 )
 
-// killTogether kills all nodes at the same moment.
-func killTogether(nodes []*proc.Node) {
-	for _, n := range nodes {
-		n.Signal(syscall.SIGKILL)
-	}
-	for _, n := range nodes {
-		n.Kill()
-	}
-}
-
 // restoreSurvivors restores a cluster from the data directories of killed nodes, and starts
 // its first node. The directories must stay as they are.
 func restoreSurvivors(t *testing.T, nodes []*proc.Node, args ...string) (url, output string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "restored")
-	command := operationsCommand(t, "restore --from-data-dir", map[string]string{"data/n1": nodes[0].DataDir, "data/new1": dir, "new1": "n1"})
+	command := []string{
+		"restore", "--from-data-dir", nodes[0].DataDir, "--data-dir", dir, "--name", "n1", "--groups", "8",
+	}
 	args = append(command, args...)
 	before := fileSums(t, nodes[0].DataDir)
 	for _, n := range nodes[1:] {
@@ -55,28 +46,6 @@ func restoreSurvivors(t *testing.T, nodes []*proc.Node, args ...string) (url, ou
 		t.Errorf("the restore has deleted %v", before)
 	}
 	return proc.StartCluster(t, proc.Options{NodeCount: 1, DataDir: func(int) string { return dir }}).Nodes[0].URL, output
-}
-
-// operationsCommand returns the arguments of a command of lockd that docs/recovery.md shows,
-// with the values of the test.
-func operationsCommand(t *testing.T, begins string, values map[string]string) []string {
-	t.Helper()
-	text, err := os.ReadFile("../../docs/recovery.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, rest, found := strings.Cut(string(text), "\n./lockd "+begins)
-	if !found {
-		t.Fatalf("docs/recovery.md does not show lockd %s", begins)
-	}
-	line, _, _ := strings.Cut(rest, "\n")
-	args := strings.Fields(begins + line)
-	for i, arg := range args {
-		if value, ok := values[arg]; ok {
-			args[i] = value
-		}
-	}
-	return args
 }
 
 func fileSums(t *testing.T, dir string) map[string]string {
@@ -195,8 +164,10 @@ func TestResetOfALostGroup(t *testing.T) {
 	}
 	acquire(healthy, elsewhere, "healthy").RequireStatus(t, 200)
 	reset := func(group int64) []string {
-		values := map[string]string{"2": fmt.Sprint(group), "n2,n3": strings.Join(lostNodes, ",")}
-		return append(operationsCommand(t, "cluster groups reset", values), "--addr", url, "--closed-for", closedFor.String())
+		return []string{
+			"cluster", "groups", "reset", fmt.Sprint(group), "--lost", strings.Join(lostNodes, ","),
+			"--accept-data-loss", "--addr", url, "--closed-for", closedFor.String(),
+		}
 	}
 	if out, err := exec.Command(proc.BuildBinary(t), reset(lostGroups[0])...).CombinedOutput(); err == nil || !strings.Contains(string(out), " is up") {
 		t.Fatalf("a healthy group was reset: %v, %s", err, out)
@@ -264,31 +235,4 @@ func TestResetOfAGroupThatNoOtherNodeKnows(t *testing.T) {
 	if out, err := reset(only.Name); err != nil {
 		t.Errorf("%v, %s", err, out)
 	}
-}
-
-// nodesOfOneGroup returns two nodes that have most replicas of a data group, and all groups for
-// which that is so.
-func nodesOfOneGroup(t *testing.T, c *proc.Cluster) (nodes []string, lost []int64) {
-	view := proc.GetJSON(c.Nodes[0].URL, "/v1/cluster").RequireStatus(t, 200)
-	for _, g := range view.Body["groups"].([]any) {
-		id := int64(g.(m)["id"].(float64))
-		if id == 0 {
-			continue
-		}
-		count := 0
-		var replicas []string
-		for _, n := range g.(m)["replicas"].([]any) {
-			replicas = append(replicas, n.(string))
-			if slices.Contains(nodes, n.(string)) {
-				count++
-			}
-		}
-		if nodes == nil {
-			nodes, count = replicas[:2], 2
-		}
-		if count == 2 {
-			lost = append(lost, id)
-		}
-	}
-	return nodes, lost
 }

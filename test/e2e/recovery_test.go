@@ -1,0 +1,71 @@
+//go:build curl
+
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+// TestRecoveryPage follows docs/recovery.md through growing losses of one cluster: a data group, the system group, and
+// every disk.
+func TestRecoveryPage(t *testing.T) {
+	t.Parallel()
+	b := manual.Blocks(t, "docs/recovery.md", "")
+	backUp, restoreBackup, showGroups, reset, restoreDirectory := b[0], b[1], b[2], b[3], b[4]
+	c := proc.StartCluster(t, proc.Options{NodeCount: 5, NodeArgs: []string{"--groups", "6"}})
+	lostNames, lostGroups := nodesOfOneGroup(t, c)
+	lost := []*proc.Node{c.Node(lostNames[0]), c.Node(lostNames[1])}
+	survivors := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *proc.Node) bool { return slices.Contains(lost, n) })
+	shell := newLocalNodes(t, []int{8091},
+		"reset 2 --lost n2,n3", "reset $group --lost "+strings.Join(lostNames, ","), "data/n1", survivors[0].DataDir)
+	shell.Script("export LOCKD_ADDR=" + survivors[0].URL)
+
+	grant := proc.PostJSON(survivors[0].URL, acquirePath("jobs", "nightly"), m{"ttl": "10m"}).RequireStatus(t, 200)
+	shell.Run(backUp)
+
+	killTogether(lost)
+	proc.Eventually(t, proc.Patience, "only the lost groups have no leader", func() bool {
+		return strings.Count(shell.Run(showGroups), "none known") == len(lostGroups)
+	})
+	for _, group := range lostGroups {
+		shell.Script(fmt.Sprint("group=", group))
+		shell.Run(reset)
+	}
+	var names []string
+	for _, n := range survivors {
+		names = append(names, n.Name)
+	}
+	shell.awaitMembers(1+6, names...)
+
+	// After both restores, the old lease is refused and no lock is granted yet.
+	requireClosed := func() (url string) {
+		t.Helper()
+		url = shell.awaitReady(8091)
+		proc.PostJSON(url, "/v1/leases/"+grant.StringField("lease")+"/keepalive", nil).RequireStatus(t, 404)
+		refusal := proc.PostJSON(url, acquirePath("jobs", "other"), m{"wait": "1m"}).RequireStatus(t, 503)
+		if refusal.NumberField("retry_after_ms") == 0 {
+			t.Errorf("the refusal does not say when to retry: %v", refusal.Body)
+		}
+		return url
+	}
+	killTogether(survivors)
+	if output := shell.Run(restoreDirectory); !strings.Contains(output, "No lease is restored") {
+		t.Errorf("the restore from one directory prints\n%s", output)
+	}
+	requireClosed()
+
+	shell.Script("kill $!; wait $!; rm -r data/new1")
+	if output := shell.Run(restoreBackup); !strings.Contains(output, "The cluster has a new lease key") {
+		t.Errorf("the restore from the backup prints\n%s", output)
+	}
+	lock := proc.GetJSON(requireClosed(), lockPath("jobs", "nightly")).RequireStatus(t, 200)
+	if got, want := holders(lock), []int64{grant.NumberField("token")}; !slices.Equal(got, want) {
+		t.Errorf("the lock is held with the tokens %v, want %v", got, want)
+	}
+}
