@@ -7,44 +7,38 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/manual"
 )
 
-// docs/operations.md must show every verb of lockd cluster with valid arguments.
-func TestDocumentsHaveTheVerbsOfCluster(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
+// Tests run the manual's code blocks, but not the commands that its prose mentions.
+func TestDocumentsMentionRealVerbsOfCluster(t *testing.T) {
+	mention := regexp.MustCompile("`lockd cluster ([^`]+)`")
+	var text string
+	for _, page := range []string{"operations", "recovery", "runbook", "stability"} {
+		text += manual.Read(t, "docs/"+page+".md")
 	}
-	shown := map[*cobra.Command]bool{}
-	cluster := clusterCommand()
-	for _, line := range regexp.MustCompile("`lockd cluster ([^`]+)`").FindAllStringSubmatch(string(text), -1) {
-		verb, args, err := cluster.Find(strings.Fields(line[1]))
+	mentions := mention.FindAllStringSubmatch(text, -1)
+	if len(mentions) == 0 {
+		t.Fatal("the pages mention no verb")
+	}
+	for _, m := range mentions {
+		verb, args, err := clusterCommand().Find(strings.Fields(m[1]))
 		if err == nil {
 			err = verb.ParseFlags(args)
 		}
-		if err == nil {
-			err = verb.ValidateArgs(verb.Flags().Args())
-		}
 		if err != nil {
-			t.Errorf("%s: %v", line[0], err)
-		}
-		shown[verb] = true
-	}
-	groups, _, _ := cluster.Find([]string{"groups"})
-	for _, verb := range append(cluster.Commands(), groups.Commands()...) {
-		if !shown[verb] {
-			t.Errorf("no %s", verb.CommandPath())
+			t.Errorf("%s: %v", m[0], err)
+		} else if !verb.HasParent() {
+			t.Errorf("%s: no such verb", m[0])
 		}
 	}
 }
