@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -374,22 +373,4 @@ func TestConfigTableHasEverySetting(t *testing.T) {
 			t.Errorf("no %q in\n%s", row, table)
 		}
 	}
-}
-
-// configTable returns the Markdown table of all settings for docs/configuration.md.
-func configTable() string {
-	c, flags := defaultConfig(), pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	flags.SortFlags = false
-	c.bindFlags(flags)
-	var b strings.Builder
-	b.WriteString("| flag and key | environment | default | |\n| --- | --- | --- | --- |\n")
-	flags.VisitAll(func(f *pflag.Flag) {
-		_, usage := pflag.UnquoteUsage(f)
-		value := ""
-		if f.DefValue != "" && f.DefValue != "[]" {
-			value = "`" + f.DefValue + "`"
-		}
-		fmt.Fprintf(&b, "| `--%s` | `%s` | %s | %s |\n", f.Name, cli.EnvVariable(f.Name), value, usage)
-	})
-	return b.String()
 }

@@ -7,10 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -21,46 +18,6 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
 )
-
-// varyingText matches what differs between two runs of the same command.
-var varyingText = regexp.MustCompile(`[0-9a-v]{32}|[0-9.]+(ms|s|m)?| {2,}`)
-
-// TestRunPage runs the commands in docs/command-line.md and compares their output.
-func TestRunPage(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../../docs/command-line.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var commands, want strings.Builder
-	for _, block := range strings.Split(string(page), "```console\n")[1:] {
-		block, _, _ = strings.Cut(block, "```")
-		for line := range strings.Lines(block) {
-			if command, isCommand := strings.CutPrefix(line, "$ "); isCommand {
-				commands.WriteString(command)
-			} else {
-				want.WriteString(line)
-			}
-		}
-	}
-	if count := strings.Count(commands.String(), "\n"); count < 7 {
-		t.Fatalf("only %d commands found", count)
-	}
-	dir := t.TempDir()
-	if err := os.Symlink(os.Args[0], filepath.Join(dir, "lockd")); err != nil {
-		t.Fatal(err)
-	}
-	shell := exec.Command("sh", "-ec", commands.String())
-	shell.Env = append(lockdProcess(lockdtest.Start(t)).Env, "PATH="+dir+":"+os.Getenv("PATH"))
-	output, err := shell.CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
-	general := func(text string) string { return varyingText.ReplaceAllString(text, "*") }
-	if general(string(output)) != general(want.String()) {
-		t.Errorf("the commands print\n%s\nthe page shows\n%s", output, &want)
-	}
-}
 
 func TestCommandsForLeases(t *testing.T) {
 	node := lockdtest.Start(t)

@@ -15,33 +15,23 @@ import (
 	"lockd/client"
 	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/manual"
 )
 
 // The tests below run the recipes of docs/recipes.md. Small scripts stand for the programs
 // that the recipes start.
 
-// nextHeading does not match a comment with the path of a file.
-var nextHeading = regexp.MustCompile(`\n#+ [A-Z]`)
-
-// readRecipe returns the code blocks under a heading of docs/recipes.md.
-func readRecipe(t *testing.T, heading string, count int) []string {
+// blockTexts returns the texts of a recipe's blocks. The caller expects count of them, and runs each.
+func blockTexts(t *testing.T, count int, blocks []*manual.Block) []string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/recipes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(page), "# "+heading+"\n")
-	section = nextHeading.Split(section, 2)[0]
-	var blocks []string
-	for i, part := range strings.Split(section, "\n```") {
-		if _, code, _ := strings.Cut(part, "\n"); i%2 == 1 {
-			blocks = append(blocks, code+"\n")
-		}
-	}
 	if len(blocks) != count {
-		t.Fatalf("%q has %d code blocks, want %d", heading, len(blocks), count)
+		t.Fatalf("the section has %d code blocks, want %d", len(blocks), count)
 	}
-	return blocks
+	var texts []string
+	for _, b := range blocks {
+		texts = append(texts, b.Text())
+	}
+	return texts
 }
 
 // recipeHost is a directory with programs, and a node that lockd talks to.
@@ -86,6 +76,7 @@ func (h *recipeHost) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(name, args...)
 	cmd.Dir = h.dir
 	cmd.Env = append(lockdProcess(h.node).Env, "PATH="+h.dir+":"+os.Getenv("PATH"))
+	cmd.Env = append(cmd.Env, "API=http://"+h.node.Addr()+"/v1")
 	return cmd
 }
 
@@ -131,7 +122,8 @@ func (h *recipeHost) runOnTwoHosts(job string) {
 
 func TestCronRecipe(t *testing.T) {
 	job := regexp.MustCompile(`(?m)^[0-9*]+( [0-9*]+){4}  (.+)$`)
-	m := job.FindStringSubmatch(readRecipe(t, "A cron job on one of several hosts", 1)[0])
+	crontab := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A cron job on one of several hosts"))[0]
+	m := job.FindStringSubmatch(crontab)
 	if m == nil {
 		t.Fatal("the crontab has no job")
 	}
@@ -139,7 +131,7 @@ func TestCronRecipe(t *testing.T) {
 }
 
 func TestSystemdRecipe(t *testing.T) {
-	units := readRecipe(t, "A systemd timer on one of several hosts", 2)
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	_, job, _ := strings.Cut(units[0], "\nExecStart=")
 	job, _, _ = strings.Cut(job, "\n")
@@ -149,7 +141,8 @@ func TestSystemdRecipe(t *testing.T) {
 func TestTerraformRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("terraform", "#!/bin/sh\necho \"$LOCKD_LOCK: $*\"\n")
-	if output := h.run(0, readRecipe(t, "Terraform and OpenTofu with any backend", 1)[0]); output != "terraform/prod: apply -lock=false\n" {
+	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "Terraform and OpenTofu with any backend"))[0]
+	if output := h.run(0, recipe); output != "terraform/prod: apply -lock=false\n" {
 		t.Error(output)
 	}
 }
@@ -158,9 +151,10 @@ func TestLeaderRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	h.writeFile("server", "#!/bin/sh\nmkdir leads || echo 0\necho $LOCKD_FENCING_TOKEN\nrmdir leads\n")
 	h.writeFile("sleep", "#!/bin/sh\n")
+	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A leader"))[0]
 	output, loops := io.Pipe()
 	for range 2 {
-		loop := h.command("sh", "-c", readRecipe(t, "A leader", 1)[0])
+		loop := h.command("sh", "-c", recipe)
 		loop.Stdout = loops
 		loop.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		if err := loop.Start(); err != nil {

@@ -17,12 +17,13 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"lockd/client/fence"
+	"lockd/internal/testing/manual"
 )
 
-// These recipes need bash, curl, sqlite3 or systemd-analyze.
+// These recipes need bash, curl, jq, sqlite3 or systemd-analyze.
 
 func TestSystemdAcceptsTheRecipe(t *testing.T) {
-	units := readRecipe(t, "A systemd timer on one of several hosts", 2)
+	units := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)
 	h.writeFile("report", "#!/bin/sh\n")
 	for i, name := range []string{"report.service", "report.timer"} {
@@ -72,21 +73,14 @@ func (h *recipeHost) runSteps(text string) (failed bool) {
 
 func TestDeploymentRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	recipes := readRecipe(t, "One deployment at a time", 3)
+	recipes := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "One deployment at a time"))
 	const checkLock = "#!/bin/sh\nlockd acquire -n production && exit 1\necho $0 >> done\n"
 	for i, recipe := range recipes {
 		for _, migrate := range []string{checkLock, "#!/bin/sh\nexit 1\n"} {
 			h.writeFile("done", "")
 			h.writeFile("deploy", checkLock)
 			h.writeFile("migrate", migrate)
-			var failed bool
-			if i < 2 {
-				failed = h.runSteps(recipe)
-			} else {
-				output, err := h.command("bash", "-c", recipe).CombinedOutput()
-				t.Logf("%v\n%s", err, output)
-				failed = err != nil
-			}
+			failed := h.runSteps(recipe)
 			want := "./migrate\n./deploy\n"
 			switch {
 			case i == 0:
@@ -104,7 +98,7 @@ func TestDeploymentRecipe(t *testing.T) {
 
 func TestSQLRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	blocks := readRecipe(t, "In an SQL database", 2)
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In an SQL database"))
 	execute := func(token int, statement string) string {
 		t.Helper()
 		h.writeFile("script", fmt.Sprintf(".parameter set $1 7\n.parameter set $2 %d\n.parameter set $3 \"'by %d'\"\n%s;\n", token, token, statement))
@@ -138,7 +132,7 @@ func TestSQLRecipe(t *testing.T) {
 const curlRefused = 22
 
 func TestHTTPRecipe(t *testing.T) {
-	blocks := readRecipe(t, "In an HTTP service", 2)
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In an HTTP service"))
 	example, err := os.ReadFile("../../client/fence/example_test.go")
 	if err != nil {
 		t.Fatal(err)
@@ -198,9 +192,10 @@ func TestS3Recipe(t *testing.T) {
 	server := httptest.NewServer(object)
 	defer server.Close()
 	variables := "AWS_REGION=eu-central-1 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret OBJECT=" + server.URL + "/state.json\n"
-	h.writeFile("change-state", "#!/bin/sh\n"+variables+readRecipe(t, "In S3", 1)[0])
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "In S3"))
+	h.writeFile("change-state", "#!/bin/sh\n"+variables+blocks[0])
 	h.writeFile("change", "#!/bin/sh\necho 2 >> $1\n")
-	const script = "lockd run reports/state -- ./change-state"
+	script := blocks[1]
 	h.run(0, script)
 	if string(object.body) != "12\n" {
 		t.Errorf("%q", object.body)
@@ -211,4 +206,60 @@ func TestS3Recipe(t *testing.T) {
 	if output := h.run(curlRefused, script); !strings.Contains(output, "412") || string(object.body) != "late" {
 		t.Errorf("%q, %s", object.body, output)
 	}
+}
+
+// exitHeld is the exit status of lockd run if others hold the lock.
+const exitHeld = 75
+
+// The programs under each lock try to take the other locks, so they overlap for certain.
+func TestHierarchicalLocksRecipe(t *testing.T) {
+	h := newRecipeHost(t)
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "Hierarchical locks"))
+	table, database := blocks[0], blocks[1]
+	tryTable := strings.Replace(table, `"wait": "1m"`, `"wait": "0s"`, 1)
+	h.writeFile("try-orders", "#!/bin/sh\n"+strings.Replace(tryTable, "./migrate", "echo got", 1))
+	h.writeFile("try-users", strings.ReplaceAll(h.readFile("try-orders"), "orders", "users"))
+	tryDatabase := strings.NewReplacer("run", "run -n", "./backup", "echo got it").Replace(database)
+	h.writeFile("try-database", "#!/bin/sh\n"+tryDatabase)
+	const tryAll = "#!/bin/sh\nfor job in orders users database; do try-$job 2>/dev/null; echo $job $?; done\n"
+	h.writeFile("migrate", tryAll)
+	h.writeFile("backup", tryAll)
+	for _, step := range []struct{ holder, script, want string }{
+		{"a table", table, fmt.Sprintf("orders %d\ngot users\nusers 0\ndatabase %d\n", curlRefused, exitHeld)},
+		{"the database", database, fmt.Sprintf("orders %d\nusers %[1]d\ndatabase %d\n", curlRefused, exitHeld)},
+		{"nothing", tryAll, "got orders\norders 0\ngot users\nusers 0\ngot it\ndatabase 0\n"},
+	} {
+		if output := h.run(0, step.script); output != step.want {
+			t.Errorf("while %s is locked:\n%swant:\n%s", step.holder, output, step.want)
+		}
+	}
+}
+
+func TestRateLimitRecipe(t *testing.T) {
+	h := newRecipeHost(t)
+	blocks := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A rate limit"))
+	h.writeFile("send-sms", "#!/bin/sh\necho sent >> messages\n")
+	wantSent := func(want int) {
+		t.Helper()
+		if sent := strings.Count(h.readFile("messages"), "sent"); sent != want {
+			t.Fatalf("%d messages were sent, want %d", sent, want)
+		}
+	}
+	for i, refused := range []int{curlRefused, exitHeld} {
+		h.writeFile("messages", "")
+		h.writeFile("recipe", "#!/bin/sh\n"+blocks[i])
+		h.run(0, "for host in 1 2 3 4 5; do ./recipe & done; wait")
+		wantSent(3)
+		// All permits have been released, so only the delay can refuse this one.
+		h.run(0, "lockd status rates/sms --output json | jq -e '.holders_count == 0'")
+		h.run(refused, "./recipe")
+		wantSent(3)
+		h.run(0, "lockd take rates/sms --now --reason 'the hour is over'")
+	}
+	// Permits return by themselves: with a short delay, clients that wait all get their turn.
+	h.writeFile("messages", "")
+	shortDelay := strings.NewReplacer(`"1h"`, `"100ms"`, `"limit": 3`, `"limit": 3, "wait": "1m"`)
+	h.writeFile("recipe", "#!/bin/sh\n"+shortDelay.Replace(blocks[0]))
+	h.run(0, "for host in 1 2 3 4 5; do ./recipe & done; wait")
+	wantSent(5)
 }

@@ -1,0 +1,64 @@
+package clientcmd
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"lockd/client"
+	"lockd/client/lockdtest"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/manual"
+)
+
+const referencePage = "docs/commands.md"
+
+func TestGeneratedExitCodes(t *testing.T) {
+	header := []string{"code", "meaning"}
+	manual.Generated(t, referencePage, "exit codes", manual.Table(header,
+		[]string{strconv.Itoa(cli.ExitOK), "success"},
+		[]string{strconv.Itoa(cli.ExitFailed), "the command failed; for `lockd access can`, permission is denied"},
+		[]string{strconv.Itoa(cli.ExitUsage), "invalid arguments, variables or configuration file"},
+		[]string{strconv.Itoa(exitHeld), "`lockd acquire`: the lock is held by someone else"}))
+	manual.Generated(t, referencePage, "run exit codes",
+		manual.Table(append([][]string{header}, runExitStatuses...)...))
+}
+
+func TestGeneratedClientVariables(t *testing.T) {
+	rows := [][]string{{"variable", "meaning"}}
+	for _, flag := range nodeFlags {
+		rows = append(rows, []string{"`" + cli.EnvVariable(flag) + "`", "the default for `--" + flag + "`"})
+	}
+	rows = append(rows,
+		[]string{"`LOCKD_TOKEN`", "an access token; ignored unless it starts with `lockd_`"},
+		[]string{"`" + leaseVariable + "`", "the lease for `lockd keepalive` and `lockd release`"},
+		[]string{"`" + cli.EnvVariable("data-dir") + "`", "the local node's data directory"})
+	manual.Generated(t, referencePage, "variables", manual.Table(rows...))
+}
+
+func TestGeneratedRunVariables(t *testing.T) {
+	meanings := map[string]string{
+		"LOCKD_LOCK":          "the lock's full name, such as `default/nightly`",
+		"LOCKD_FENCING_TOKEN": "the fencing token",
+		"LOCKD_LEASE":         "the lease, a secret that proves who holds the lock",
+		"LOCKD_TOKEN":         "also the fencing token, unless the variable already holds an access token",
+	}
+	l, err := lockdtest.Start(t).Client().TryLock(t.Context(), client.Exclusive("nightly"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var o runOptions
+	rows := [][]string{{"variable", "value"}}
+	for _, variable := range o.environment(l, []string{"nightly"}) {
+		if slices.Contains(o.nodes.environment(), variable) {
+			continue
+		}
+		name, _, _ := strings.Cut(variable, "=")
+		if meanings[name] == "" {
+			t.Errorf("%s has no description", name)
+		}
+		rows = append(rows, []string{"`" + name + "`", meanings[name]})
+	}
+	manual.Generated(t, referencePage, "run variables", manual.Table(rows...))
+}

@@ -1,0 +1,60 @@
+//go:build tools
+
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/manual"
+)
+
+func TestCommandLinePage(t *testing.T) {
+	h := newRecipeHost(t)
+	shell := manual.NewShell(t, os.Args[0], runMainVariable+"=1", "LOCKD_ADDR="+h.node.Addr())
+	var scripts []*manual.Block
+	for _, b := range manual.Blocks(t, "docs/command-line.md", "") {
+		if b.Language == "console" {
+			shell.Run(b)
+		} else {
+			scripts = append(scripts, b)
+		}
+	}
+	texts := blockTexts(t, 2, scripts)
+	script, renewal := texts[0], texts[1]
+	if !strings.Contains(script, "\nlockd keepalive\n") {
+		t.Fatalf("the script has no keepalive to replace:\n%s", script)
+	}
+	longScript := strings.Replace(script, "lockd keepalive\n", renewal, 1)
+
+	const step = "#!/bin/sh\nlockd acquire -n production && exit 1\necho $0 >> done\n"
+	h.writeFile("deploy", step)
+	for _, script := range []string{script, longScript} {
+		h.writeFile("script", script)
+		run := func(when string, status int, want string) {
+			t.Helper()
+			h.writeFile("done", "")
+			h.run(status, "sh ./script")
+			if done := h.readFile("done"); done != want {
+				t.Errorf("when %s, the script runs %q, want %q:\n%s", when, done, want, script)
+			}
+		}
+		h.writeFile("migrate", step)
+		run("the lock is free", cli.ExitOK, "./migrate\n./deploy\n")
+		h.wantFree("production")
+
+		h.run(cli.ExitOK, "lockd acquire --ttl 1h production")
+		run("the lock is refused", exitHeld, "")
+		const take = "lockd take production --now --reason test\n"
+		h.run(cli.ExitOK, take)
+
+		h.writeFile("migrate", step+take)
+		run("the lock is lost", cli.ExitFailed, "./migrate\n")
+
+		h.writeFile("migrate", "#!/bin/sh\nexit 3\n")
+		run("a step fails", 3, "")
+		h.wantFree("production")
+	}
+}
