@@ -6,13 +6,19 @@ MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 
-.PHONY: run test docs lint lint-scripts ci soak sim lifetime
+.PHONY: run test generate docs lint lint-scripts ci soak sim lifetime
 
 run:
 	go run ./cmd/lockd
 
 test:
 	go test ./...
+
+BIN ?= $(CURDIR)/bin
+
+generate:
+	GOBIN=$(BIN) go install tool
+	PATH="$(BIN):$$PATH" go generate ./...
 
 # Writes the generated tables of the manual. One package at a time, because several can write to one page.
 docs:

@@ -60,7 +60,7 @@ install_tools() {
   for tool in protoc:protobuf-compiler promtool:prometheus make:make curl:curl openssl:openssl python3:python3 \
     man:man-db zsh:zsh fish:fish ip:iproute2 sqlite3:sqlite3 systemd-analyze:systemd systemd-nspawn:systemd-container \
     mmdebstrap:mmdebstrap chromium:chromium nginx:nginx haproxy:haproxy /usr/bin/flake8:flake8 /usr/bin/mypy:mypy \
-    shellcheck:shellcheck docker:docker.io docker-compose:docker-compose; do
+    jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   [ ${#missing[@]} -gt 0 ] || return 0
