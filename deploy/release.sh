@@ -17,6 +17,8 @@ export CGO_ENABLED=0
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 
+# Stack traces work without the debug information that -s -w omits. The linker cannot drop unused methods, because the
+# templates of the web pages call methods by name.
 build() { # output
   go build -trimpath -ldflags="-s -w" -o "$1" ./cmd/lockd
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
@@ -51,7 +52,9 @@ func startCluster(t *testing.T) []string {
 	t.Helper()
 	buildLockdImage(t)
 	buildPrometheusImage(t)
-	run(t, "docker-compose", "-p", project, "up", "-d", "--no-build")
+	// The Dockerfile's first stage needs a registry, so the images above take the place of --build.
+	up := strings.ReplaceAll(manual.Blocks(t, "docs/install.md", "Docker")[0].Text(), "--build", "--no-build")
+	run(t, "env", "COMPOSE_PROJECT_NAME="+project, "bash", "-ec", up)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(run(t, "docker-compose", "-p", project, "logs", "--tail=40"))

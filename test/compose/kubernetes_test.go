@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
@@ -56,21 +57,34 @@ func podEnvironment(t *testing.T, pod string) (environment []string) {
 	return environment
 }
 
+// kubectlStandIn is a shell function that checks the arguments of the manual's kubectl commands, and passes "exec" to
+// Docker. $root is the root of the repository.
+const kubectlStandIn = `kubectl() {
+  case "$1 $2" in
+  "create secret")
+    [ $# = 5 ] && [ "$3" = generic ] && [ -f "${5#--from-file=}/ca.crt" ] &&
+      grep -qw "secretName: $4" "$root/deploy/kubernetes/lockd.yaml" ;;
+  "apply -f") [ $# = 3 ] && grep -q "kind: StatefulSet" "$root/$3" ;;
+  "exec "*) [ "$3" = -- ] && docker exec "$2" "${@:4}" ;;
+  *) false ;;
+  esac
+}
+`
+
 // There is no Kubernetes on CI. Docker runs the pods with the same environment, names, user and
 // certificates, which the commands of docs/install.md make.
 func TestPodsOfKubernetes(t *testing.T) {
 	buildLockdImage(t)
-	document, err := os.ReadFile("../../docs/install.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, commands, _ := strings.Cut(string(document), "```sh\nmkdir certificates\n")
-	commands, _, found := strings.Cut(commands, "```")
-	if !found {
-		t.Fatal("docs/install.md does not make certificates")
-	}
+	blocks := manual.Blocks(t, "docs/install.md", "Kubernetes")
+	certificates, deploy, tokens := blocks[0], blocks[1], blocks[2]
 	dir := t.TempDir()
-	run(t, "bash", "-c", "set -e; cd "+dir+"; mkdir certificates; "+commands+"chmod -R a+rX "+dir)
+	follow := func(b *manual.Block) string {
+		t.Helper()
+		return run(t, "bash", "-ec", kubectlStandIn+"root=$PWD; cd "+dir+"\n"+b.Text())
+	}
+	follow(certificates)
+	run(t, "chmod", "-R", "a+rX", dir)
+	follow(deploy)
 
 	run(t, "docker", "network", "create", project)
 	t.Cleanup(func() { run(t, "docker", "network", "rm", project) })
@@ -89,8 +103,7 @@ func TestPodsOfKubernetes(t *testing.T) {
 	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
 		return strings.Count(run(t, "docker", "ps", "--filter", "health=healthy", "--format", "{{.Names}}"), "lockd-") == len(pods)
 	})
-	run(t, "docker", "exec", "lockd-0", "/lockd", "access", "recover")
-	if token := run(t, "docker", "exec", "lockd-0", "/lockd", "access", "token", "ci", "lock:jobs"); !strings.Contains(token, "lockd_") {
+	if token := follow(tokens); !strings.Contains(token, "lockd_") {
 		t.Errorf("no token in %q", token)
 	}
 	if status := run(t, "docker", "exec", "lockd-0", "/lockd", "cluster", "status"); !strings.Contains(status, "lockd-2") {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
 )
@@ -27,6 +28,7 @@ type container struct {
 	t testing.TB
 	// firstProcess is the process id of its systemd, as seen from outside.
 	firstProcess string
+	architecture string
 }
 
 func runOutside(t testing.TB, name string, args ...string) string {
@@ -64,27 +66,24 @@ func debianArchive(t testing.TB) string {
 	return path
 }
 
-// bootDebian starts a container that has the package for this machine in /lockd.deb.
+// bootDebian starts a container that has a release for this machine in /src/dist, and deploy in /src/deploy.
 func bootDebian(t testing.TB) *container {
 	t.Helper()
 	dir := t.TempDir()
-	root, release := filepath.Join(dir, "root"), filepath.Join(dir, "release")
+	root := filepath.Join(dir, "root")
+	source := filepath.Join(root, "src")
 	architecture := runOutside(t, "dpkg", "--print-architecture")
-	if err := os.Mkdir(root, 0o755); err != nil {
+	if err := os.MkdirAll(source, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	runOutside(t, "tar", "--extract", "--numeric-owner", "--file", debianArchive(t), "--directory", root)
 	if !soak.Enabled() {
 		t.Setenv("DPKG_DEB_COMPRESSOR_TYPE", "none") // xz takes longer than the rest of the test
 	}
-	runOutside(t, "../../deploy/release.sh", release, "linux/"+architecture)
-	packages, err := filepath.Glob(filepath.Join(release, "*.deb"))
-	if err != nil || len(packages) != 1 {
-		t.Fatal("packages:", packages, err)
-	}
-	if err := os.Rename(packages[0], filepath.Join(root, "lockd.deb")); err != nil {
-		t.Fatal(err)
-	}
+	build := manual.Blocks(t, "docs/install.md", "Build")[0].Text()
+	build = strings.NewReplacer(" dist ", " "+source+"/dist ", "amd64", architecture).Replace(build)
+	runOutside(t, "bash", "-ec", "cd ../..; "+build)
+	runOutside(t, "cp", "--recursive", "../../deploy", source)
 
 	console, err := os.Create(filepath.Join(dir, "console"))
 	if err != nil {
@@ -97,7 +96,7 @@ func bootDebian(t testing.TB) *container {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	c := &container{t: t}
+	c := &container{t: t, architecture: architecture}
 	t.Cleanup(func() {
 		if t.Failed() {
 			lines, err := os.ReadFile(console.Name())
@@ -137,6 +136,12 @@ func (c *container) run(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
+// follow runs a block of the manual in the container.
+func (c *container) follow(b *manual.Block) string {
+	c.t.Helper()
+	return c.run("bash", "-ec", "cd /src; "+strings.ReplaceAll(b.Text(), "amd64", c.architecture))
+}
+
 // request sends a request to the node in the container, with the curl of this machine.
 func (c *container) request(path string, options ...string) string {
 	c.t.Helper()
@@ -159,15 +164,17 @@ func (c *container) exists(path string) bool {
 
 func TestDebianPackage(t *testing.T) {
 	const lock = "/v1/namespaces/jobs/locks/nightly"
+	debian := manual.Blocks(t, "docs/install.md", "Debian and Ubuntu")
+	install, start := debian[0], debian[1]
 	c := bootDebian(t)
-	c.run("dpkg", "--install", "/lockd.deb")
+	c.follow(install)
 	if c.exists("/var/lib/lockd") {
 		t.Error("a node has begun a cluster before it was configured")
 	}
 	if problems := c.run("systemd-analyze", "verify", "--man=no", "lockd.service"); problems != "" {
 		t.Error("the unit:", problems)
 	}
-	c.run("systemctl", "enable", "--now", "lockd")
+	c.follow(start)
 	c.run("systemd-analyze", "security", "--threshold=15", "lockd") // fails above 1.5 of 10
 	c.awaitReady("http://127.0.0.1:8080")
 	if got := c.request(lock+"/acquire", "--data", `{"ttl":"10m"}`); !strings.Contains(got, `"token":1`) {
@@ -178,7 +185,7 @@ func TestDebianPackage(t *testing.T) {
 	}
 
 	process := c.run("systemctl", "show", "--property=MainPID", "lockd")
-	c.run("dpkg", "--install", "/lockd.deb")
+	c.follow(install)
 	if c.run("systemctl", "show", "--property=MainPID", "lockd") == process {
 		t.Error("the node was not restarted by an upgrade")
 	}
@@ -200,17 +207,24 @@ func TestDebianPackage(t *testing.T) {
 
 	// The first of three nodes starts, although it is not ready before the second one. A secured
 	// node starts again after root has made a token for it.
-	c.run("dpkg", "--install", "/lockd.deb")
+	c.follow(install)
 	c.run("sh", "-c", "echo 'cluster: {n1: 127.0.0.1:7080, n2: 127.0.0.1:7081, n3: 127.0.0.1:7082}' >>/etc/lockd/lockd.yaml")
 	c.run("timeout", fmt.Sprint(patience.Seconds()), "systemctl", "start", "lockd")
 	if state := c.run("systemctl", "is-active", "lockd"); state != "active" {
 		t.Error("the first of three nodes is", state)
 	}
 	c.run("dpkg", "--purge", "lockd")
-	c.run("dpkg", "--install", "/lockd.deb")
+	c.follow(install)
 	c.run("sh", "-c", "echo 'secure: true' >>/etc/lockd/lockd.yaml")
 	c.run("systemctl", "start", "lockd")
 	c.awaitReady("https://127.0.0.1:8080")
 	c.run("lockd", "access", "recover", "--data-dir", "/var/lib/lockd")
 	c.run("systemctl", "restart", "lockd")
+
+	c.run("dpkg", "--purge", "lockd")
+	// The commands must create the user themselves. A minimal Debian has no userdel.
+	c.run("sh", "-c", "sed -i /^lockd:/d /etc/passwd /etc/group /etc/*shadow")
+	c.follow(manual.Blocks(t, "docs/install.md", "systemd without the package")[0])
+	c.follow(start)
+	c.awaitReady("http://127.0.0.1:8080")
 }
