@@ -61,11 +61,13 @@ func TestGettingStarted(t *testing.T) {
 	}
 
 	binary := filepath.Join(t.TempDir(), "lockd")
-	checkout := manual.NewShell(t, binary)
-	// With -trimpath, the build shares its cache with those of the image and the package.
-	checkout.Rewrite = strings.NewReplacer("-o lockd", "-trimpath -o "+binary).Replace
-	checkout.Script("cd '" + manual.Root(t) + "'")
-	checkout.Run(next())
+	// With -trimpath, the build shares its cache with those of the image and the package. Without a cache it can take
+	// longer than a manual.Shell waits.
+	build := exec.Command("bash", "-e", "-c", strings.Replace(next().Text(), "-o lockd", "-trimpath -o "+binary, 1))
+	build.Dir = manual.Root(t)
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("the build: %v\n%s", err, output)
+	}
 
 	var addresses, listen []string
 	for i := 1; i <= 3; i++ {
