@@ -1,8 +1,11 @@
 module lockd
 
-// The oldest toolchain that may build lockd: its standard library answers the
-// network. Raise it with each security release of Go.
-go 1.26.8
+// Programs that import the client inherit this version, so it names no patch release.
+go 1.26.0
+
+// The oldest toolchain for releases and the image, whose standard library faces the network. Raise it with each
+// security release of Go, in the modules under test/ too.
+toolchain go1.26.8
 
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

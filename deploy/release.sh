@@ -14,6 +14,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 export CGO_ENABLED=0
+# Use at least the patched toolchain that go.mod names, even if Go is set up to ignore it.
+export GOTOOLCHAIN=auto
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 

@@ -1,6 +1,8 @@
 module lockd/test/compat
 
-go 1.26.8
+go 1.26.0
+
+toolchain go1.26.8
 
 require (
 	go.yaml.in/yaml/v3 v3.0.6

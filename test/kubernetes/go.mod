@@ -1,6 +1,8 @@
 module kubernetestest
 
-go 1.26.8
+go 1.26.0
+
+toolchain go1.26.8
 
 require (
 	k8s.io/api v0.37.1

@@ -1,6 +1,8 @@
 module lockd/test/lifetime
 
-go 1.26.8
+go 1.26.0
+
+toolchain go1.26.8
 
 require (
 	github.com/hashicorp/consul/api v1.34.0
