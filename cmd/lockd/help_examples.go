@@ -24,6 +24,7 @@ set -e
 LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m production)
 export LOCKD_LEASE
 trap 'lockd release' EXIT
+trap 'exit 1' HUP INT TERM
 # Print the fencing token as well.
 lockd acquire --no-wait --output json jobs/report`,
 	"lockd keepalive": `
@@ -33,8 +34,9 @@ lockd keepalive || exit
 lease=$(lockd keepalive --print-lease) || exit
 LOCKD_LEASE=$lease`,
 	"lockd release": `
-# Release the locks when the script exits.
-trap 'lockd release' EXIT`,
+# Release the locks when the script exits. After a signal, let the current step finish first.
+trap 'lockd release' EXIT
+trap 'exit 1' HUP INT TERM`,
 	"lockd locks": `
 lockd locks
 # Locks in the namespace jobs whose names start with deploy-.

@@ -56,5 +56,20 @@ func TestCommandLinePage(t *testing.T) {
 		h.writeFile("migrate", "#!/bin/sh\nexit 3\n")
 		run("a step fails", 3, "")
 		h.wantFree("production")
+
+		h.wantLockToOutlastSignal(script, "production")
 	}
+}
+
+// wantLockToOutlastSignal sends SIGTERM to a script while it runs ./migrate. Unless the script traps the signal, bash
+// runs the EXIT trap immediately, and so releases the lock of a step that is still working.
+func (h *recipeHost) wantLockToOutlastSignal(script, lock string) {
+	h.t.Helper()
+	h.writeFile("signalled", script)
+	// The step waits for the lock, so it gets it if the script releases early.
+	h.writeFile("migrate", "#!/bin/sh\nkill $PPID\nlockd run -w 500ms -E 0 "+lock+" -- echo two holders 2>/dev/null\n")
+	if output := h.run(cli.ExitFailed, "bash ./signalled"); output != "" {
+		h.t.Errorf("after SIGTERM, the script prints %q:\n%s", output, script)
+	}
+	h.wantFree(lock)
 }

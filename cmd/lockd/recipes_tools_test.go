@@ -233,6 +233,7 @@ func TestHierarchicalLocksRecipe(t *testing.T) {
 			t.Errorf("while %s is locked:\n%swant:\n%s", step.holder, output, step.want)
 		}
 	}
+	h.wantLockToOutlastSignal(table, "db/shop/orders")
 }
 
 func TestRateLimitRecipe(t *testing.T) {
