@@ -64,7 +64,8 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	waitBuckets := prometheus.ExponentialBuckets(100e-6, 4, 13) // from 0.1 ms to 28 minutes
 	holdBuckets := prometheus.ExponentialBuckets(1e-3, 4, 14)   // from 1 ms to 19 hours
 	acquires := newCounterVec(reg, "lockd_acquires_total",
-		"Acquires served by this node, by outcome. A multi-lock counts once, in the namespace of its first lock.",
+		"Acquires served by this node, by outcome: granted, held (by others), cancelled, refused (for any other reason), "+
+			"unavailable (not done) or unknown. A multi-lock counts once, in the namespace of its first lock.",
 		"outcome", "namespace")
 	waits := newHistogramVec(reg, "lockd_acquire_wait_duration_seconds",
 		"Time that acquires spent queued before they were granted.", waitBuckets, "namespace")

@@ -25,7 +25,7 @@ metrics and admin. Rules are additive.`
 
 // runExitStatuses are the rows of the table of exit statuses in the help of lockd run and in docs/commands.md.
 var runExitStatuses = [][]string{
-	{strconv.Itoa(exitHeld), "the lock is held by someone else; --held-exit changes this status"},
+	{strconv.Itoa(exitHeld), "the lock is held or still closed; --held-exit changes this status"},
 	{strconv.Itoa(supervisor.StatusExpired), "the lock was lost, or might have been; a running command was stopped"},
 	{strconv.Itoa(exitRunFailed), "lockd failed, or its arguments are invalid"},
 	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},

@@ -20,7 +20,7 @@ func TestGeneratedExitCodes(t *testing.T) {
 		[]string{strconv.Itoa(cli.ExitOK), "success"},
 		[]string{strconv.Itoa(cli.ExitFailed), "the command failed; for `lockd access can`, permission is denied"},
 		[]string{strconv.Itoa(cli.ExitUsage), "invalid arguments, variables or configuration file"},
-		[]string{strconv.Itoa(exitHeld), "`lockd acquire`: the lock is held by someone else"}))
+		[]string{strconv.Itoa(exitHeld), "`lockd acquire`: the lock is held, or still closed by a lock delay"}))
 	manual.Generated(t, referencePage, "run exit codes",
 		manual.Table(append([][]string{header}, runExitStatuses...)...))
 }
