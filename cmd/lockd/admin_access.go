@@ -93,6 +93,10 @@ func checkProtection(ctx context.Context, c Config, token *access.Token, reachab
 	case !p.Open && c.servesIssuedCertificate() && len(p.Authorities) == 0:
 		return errNoOwnAuthority
 	case !p.Open:
+		if !c.Secure && c.TLS.Cert == "" {
+			logger.Warn().Msg("the cluster is secured, but this node serves plain HTTP, where tokens and lease " +
+				"secrets can be read on the network: restart it with --secure")
+		}
 		return nil
 	}
 	for _, addr := range reachable {

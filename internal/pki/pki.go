@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -36,10 +37,10 @@ type KeyHash [sha256.Size]byte
 // Authority signs the certificates of a cluster's nodes. It is immutable.
 type Authority struct {
 	Certificate *x509.Certificate
-	// Predecessor is a certificate for the same key, signed by the authority before. Whoever
-	// trusts only that one accepts the new authority by it. It is nil for a first authority.
-	Predecessor *x509.Certificate
-	key         crypto.Signer
+	// crossCertificates lead to earlier authorities, so that whoever trusts only one of those accepts this one. The
+	// first has this authority's key and is signed by its predecessor; each further one has the key of the last signer.
+	crossCertificates []*x509.Certificate
+	key               crypto.Signer
 }
 
 // NewAuthority creates an authority. The one that it replaces may be nil.
@@ -57,10 +58,30 @@ func NewAuthority(replaced *Authority) (*Authority, error) {
 	if a.Certificate, err = sign(template, template, key.Public(), key); err != nil {
 		return nil, err
 	}
-	if replaced != nil {
-		a.Predecessor, err = sign(template, replaced.Certificate, key.Public(), replaced.key)
+	if replaced == nil {
+		return a, nil
 	}
-	return a, err
+	cross, err := sign(template, replaced.Certificate, key.Public(), replaced.key)
+	if err != nil {
+		return nil, err
+	}
+	a.crossCertificates = []*x509.Certificate{cross}
+	return a, nil
+}
+
+// maxCrossCertificates keeps a chain within the ten certificates that some TLS libraries accept.
+const maxCrossCertificates = 8
+
+// NewSuccessor creates an authority that is accepted by all who accept a, also by those who trust only one of its
+// predecessors. Those who trust only the result accept nothing that a has signed.
+func (a *Authority) NewSuccessor() (*Authority, error) {
+	next, err := NewAuthority(a)
+	if err != nil {
+		return nil, err
+	}
+	inherited := a.crossCertificates[:min(len(a.crossCertificates), maxCrossCertificates-1)]
+	next.crossCertificates = append(next.crossCertificates, inherited...)
+	return next, nil
 }
 
 // ParseAuthority decodes an authority from the result of Encode.
@@ -70,9 +91,7 @@ func ParseAuthority(encoded []byte) (*Authority, error) {
 		return nil, fmt.Errorf("pki: an authority without its certificate or its key: %w", err)
 	}
 	a := &Authority{Certificate: pair.Leaf, key: pair.PrivateKey.(crypto.Signer)}
-	if len(pair.Certificate) > 1 {
-		a.Predecessor, err = x509.ParseCertificate(pair.Certificate[1])
-	}
+	a.crossCertificates, err = x509.ParseCertificates(slices.Concat(pair.Certificate[1:]...))
 	return a, err
 }
 
@@ -82,10 +101,7 @@ func (a *Authority) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	encoded := EncodeCertificates(a.Certificate)
-	if a.Predecessor != nil {
-		encoded = append(encoded, EncodeCertificates(a.Predecessor)...)
-	}
+	encoded := append(EncodeCertificates(a.Certificate), EncodeCertificates(a.crossCertificates...)...)
 	return append(encoded, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), nil
 }
 
@@ -134,12 +150,13 @@ func (a *Authority) IssueNodeCertificate(r NodeRequest) ([][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("issue a certificate: %w", err)
 	}
-	// The authority's own certificate is for joining nodes, which know only its KeyHash.
-	chain := [][]byte{leaf.Raw, a.Certificate.Raw}
-	if a.Predecessor != nil {
-		chain = append(chain, a.Predecessor.Raw)
+	// The second certificate always has the authority's key, for joining nodes, which know only its KeyHash. The
+	// self-signed one comes last: OpenSSL follows the first issuer that it finds, and does not try another.
+	chain := [][]byte{leaf.Raw}
+	for _, cross := range a.crossCertificates {
+		chain = append(chain, cross.Raw)
 	}
-	return chain, nil
+	return append(chain, a.Certificate.Raw), nil
 }
 
 // Sign signs a certificate for a public key. It chooses the serial number.

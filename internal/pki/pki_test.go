@@ -8,7 +8,13 @@ import (
 
 func newAuthority(t *testing.T, replaced *Authority) *Authority {
 	t.Helper()
-	a, err := NewAuthority(replaced)
+	return storedAuthority(t, func() (*Authority, error) { return NewAuthority(replaced) })
+}
+
+// storedAuthority creates an authority, and returns it as a node reads it from the cluster's state.
+func storedAuthority(t *testing.T, create func() (*Authority, error)) *Authority {
+	t.Helper()
+	a, err := create()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,6 +59,11 @@ func TestNodeCertificatesOfSuccessiveAuthorities(t *testing.T) {
 	first := newAuthority(t, nil)
 	second := newAuthority(t, first)
 	stranger := newAuthority(t, nil)
+	restored := storedAuthority(t, second.NewSuccessor)
+	oftenRestored := restored
+	for range maxCrossCertificates {
+		oftenRestored = storedAuthority(t, oftenRestored.NewSuccessor)
+	}
 	issue := func(a *Authority) [][]byte {
 		key, err := NewNodeKey()
 		if err != nil {
@@ -76,6 +87,11 @@ func TestNodeCertificatesOfSuccessiveAuthorities(t *testing.T) {
 		{"a new authority, for one who trusts only the old one", second, first, "n1.example", true},
 		{"a new authority", second, second, "n1.example", true},
 		{"the old authority, for one who trusts only the new one", first, second, "n1.example", false},
+		{"a successor", restored, second, "n1.example", true},
+		{"a successor, for one who has missed a rotation", restored, first, "n1.example", true},
+		{"the predecessor, for one who trusts only the successor", second, restored, "n1.example", false},
+		{"the longest chain", oftenRestored, restored, "n1.example", true},
+		{"beyond the longest chain", oftenRestored, second, "n1.example", false},
 		{"a stranger", stranger, first, "n1.example", false},
 	} {
 		if err := verifyNode(t, issue(tc.issuer), tc.trusted, tc.host); (err == nil) != tc.accepted {

@@ -61,6 +61,7 @@ func (c *Config) newBootstrap() *shardpb.Bootstrap {
 	}
 	if r := c.Restored; r != nil {
 		b.Access, b.LeaseKey, b.OldLeaseKeys = r.Access, r.LeaseKey, r.OldLeaseKeys
+		b.Authority = r.Authority
 		b.GrantPauseMs, b.LongestTtlMs = r.GrantPause.Milliseconds(), r.LongestTTL.Milliseconds()
 		for _, g := range b.Groups {
 			g.FirstCounter = r.Counter
@@ -83,8 +84,10 @@ type RestoredCluster struct {
 	LeaseKey     uint64 // number of the new key
 	OldLeaseKeys []*shardpb.LeaseKey
 	Access       *shardpb.Access // nil if the cluster was open
-	GrantPause   time.Duration
-	LongestTTL   time.Duration
+	// Authority replaces that of the earlier cluster. If it is nil, a secured cluster gets an unrelated one.
+	Authority  *shardpb.Authority
+	GrantPause time.Duration
+	LongestTTL time.Duration
 	// Counter is where the tokens of all groups begin. It may be ahead of the clock, so a later reset
 	// must know it even if no replica of the group is left (R16).
 	Counter uint64

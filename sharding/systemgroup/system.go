@@ -266,14 +266,14 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 	routing.MustReadRandom(s.requests.RandomSource, id)
 	b.Cluster = base32.StdEncoding.EncodeToString(id)
 	b.Secret = NewLeaseKey(s.requests.RandomSource)
-	if b.Access.GetSecured() && !s.config.OwnCertificates {
+	if b.Authority == nil && b.Access.GetSecured() && !s.config.OwnCertificates {
 		var err error
 		if b.Authority, err = NewAuthority(nil); err != nil {
 			panic("sharding: create the authority of the cluster: " + err.Error()) // only without randomness
 		}
-		for _, n := range b.Nodes {
-			n.Authority = b.Authority.KeyHash // it signs its own certificate at once
-		}
+	}
+	for _, n := range b.Nodes {
+		n.Authority = b.Authority.GetKeyHash() // it signs its own certificate at once
 	}
 	cmd := &shardpb.SystemCommand{Op: &shardpb.SystemCommand_Bootstrap{Bootstrap: b}}
 	s.bootstrapProposed, s.bootstrapRetryAt = true, now+systemRetryPause
