@@ -82,7 +82,7 @@ const (
 // system group's log, and returns their names in the order of their raft ids. Nodes that do
 // not within adoptionTimeout are left out.
 func (r *Router) awaitAdoption(ctx context.Context, index uint64) (names []string) {
-	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(adoptionTimeout))
 	defer cancel()
 	names = mapParallel(r.core.Topology().Nodes, func(n *shardpb.Node) string {
 		for r.askNode(ctx, consensus.NodeID(n.Id), routing.SystemGroup).GetIndex() < index {

@@ -307,12 +307,13 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 	if st := g.Status(); len(st.Voters) > 0 && !slices.Contains(st.Voters, to) || !systemgroup.IsLeaderEligible(t.Nodes[i]) {
 		return &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s has no replica of group %d that votes, or is drained", node, group)}
 	}
-	limit, cancel := context.WithTimeout(ctx, leaderTransferTimeout)
+	timeout := r.core.ScaleTimeout(leaderTransferTimeout)
+	limit, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	refused := fmt.Sprintf("it does not do so within %s", leaderTransferTimeout)
+	refused := fmt.Sprintf("it does not do so within %s", timeout)
 	for askAt := r.core.Now(); r.knownLeader(g.Status()) != to; {
 		if now := r.core.Now(); now >= askAt {
-			askAt = now + leaderTransferRetry
+			askAt = now + r.core.ScaleTimeout(leaderTransferRetry)
 			applied, err := queryGroup[*shardpb.SystemApplied](limit, r, id, &shardpb.TransferLeaderQuery{Node: uint64(to)})
 			if err != nil && limit.Err() == nil {
 				return err

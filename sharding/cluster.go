@@ -52,7 +52,7 @@ const remoteViewTimeout = time.Second
 // remoteGroupViews describes the groups of which this node has no replica. If a leader
 // does not answer, its group is described as this node knows it.
 func (n *Node) remoteGroupViews(ctx context.Context, t *routing.Topology) []api.Group {
-	ctx, cancel := context.WithTimeout(ctx, remoteViewTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(remoteViewTimeout))
 	defer cancel()
 	groups := slices.DeleteFunc(slices.Clone(t.DataGroups), func(g *shardpb.Group) bool { return n.raftNode.Group(consensus.GroupID(g.Group)) != nil })
 	views := make([]api.Group, len(groups))

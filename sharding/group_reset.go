@@ -58,7 +58,7 @@ func longestPossibleTTL(t *routing.Topology) time.Duration {
 // checkLost returns the nodes that are up. It refuses the reset if one of them is said to be
 // lost, or if the group can have a majority without the lost ones.
 func (r *Router) checkLost(ctx context.Context, t *routing.Topology, req api.GroupReset) (up []uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, routing.LeaderTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(routing.LeaderTimeout))
 	defer cancel()
 	answers := mapParallel(t.Nodes, func(n *shardpb.Node) *shardpb.Adopted {
 		return r.askNode(ctx, consensus.NodeID(n.Id), consensus.GroupID(req.Group))

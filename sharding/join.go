@@ -37,6 +37,9 @@ type JoinConfig struct {
 const (
 	joinTimeout    = time.Minute
 	joinRetryPause = 500 * time.Millisecond
+	// firstJoinAttempt limits each request of the first round, so that a silent address delays the others little.
+	// The limit doubles with each round, until it suffices for a slow network.
+	firstJoinAttempt = 2 * time.Second
 )
 
 const (
@@ -104,7 +107,9 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	timeouts := routing.Config{ElectionTimeout: cfg.ElectionTimeout}
+	attemptLimit, totalLimit := timeouts.ScaleTimeout(firstJoinAttempt), timeouts.ScaleTimeout(joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, totalLimit)
 	defer cancel()
 	notYet := "cannot join yet"
 	if certificates == nil {
@@ -113,7 +118,9 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 	var last error
 	for {
 		for _, addr := range cfg.Join.Addrs {
-			answer, err := transport.SendJoinRequest(ctx, cfg.Dialer, certificates, addr, payload)
+			attempt, cancel := context.WithTimeout(ctx, attemptLimit)
+			answer, err := transport.SendJoinRequest(attempt, cfg.Dialer, certificates, addr, payload)
+			cancel()
 			var refused *transport.RefusedError
 			switch {
 			case errors.As(err, &refused):
@@ -127,6 +134,7 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 		if !pause(ctx, nil, joinRetryPause) {
 			return nil, fmt.Errorf("join: no node answers at %v; check --join and that the cluster is up: %w", cfg.Join.Addrs, last)
 		}
+		attemptLimit = min(2*attemptLimit, totalLimit/4)
 	}
 }
 
@@ -269,7 +277,7 @@ func LoadMembership(store storage.Store, given []routing.Member, joins bool) (cl
 	members, err = checkedMembers(store, members, given)
 	if err == nil && joins && raw == nil && len(members) == 1 {
 		// Without this check, the node would serve alone, and grant the locks of the other cluster again.
-		return "", nil, errors.New("the data is of a cluster that this node has begun, and in which it is alone, so it cannot join another one: start it without --join, or give it an empty data directory")
+		return "", nil, errors.New("the data is of a cluster that this node has begun, and in which it is alone, so it cannot join another one: start it without --join, or give it another --data-dir")
 	}
 	return string(raw), members, err
 }

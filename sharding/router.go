@@ -62,14 +62,14 @@ func (r *Router) awaitNewestTopology(ctx context.Context) (*routing.Topology, er
 	if err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, adoptionTimeout)
+	limited, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(adoptionTimeout))
 	defer cancel()
 	for {
 		t, changed := r.core.AdoptedTopology.Watch()
 		if t.SystemLogIndex >= newest.Index {
 			return t, nil
 		}
-		if !pause(limited, changed, adoptionTimeout) {
+		if !pause(limited, changed, r.core.ScaleTimeout(adoptionTimeout)) {
 			return nil, cmp.Or(ctx.Err(), error(routing.ErrNoAnswer))
 		}
 	}

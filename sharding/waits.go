@@ -97,7 +97,7 @@ func (r *Router) addLastSigns(ctx context.Context, waits []*leasepb.LockView) {
 		}
 	}
 	ids = ids[:min(len(ids), maxHomeQueries)]
-	ctx, cancel := context.WithTimeout(ctx, homeQueryTime)
+	ctx, cancel := context.WithTimeout(ctx, r.core.ScaleTimeout(homeQueryTime))
 	defer cancel()
 	homes := mapParallel(ids, func(id lease.ID) *leasepb.LeaseView {
 		home, _ := r.readHomeLease(ctx, id) // nil with an error

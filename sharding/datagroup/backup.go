@@ -18,8 +18,12 @@ import (
 // no acknowledgement. The restore treats all other messages between groups as lost.
 
 const (
-	// commitHoldTimeout is how long a group holds these back for a backup.
+	// commitHoldTimeout is how long a group holds these back for the first attempt of a backup. The
+	// steps take four round trips, so the time doubles with each attempt, at most maxHoldDoublings times.
 	commitHoldTimeout = 300 * time.Millisecond
+	maxHoldDoublings  = 3
+	// maxCommitHold ends the hold before the requests that it delays time out.
+	maxCommitHold = commitHoldTimeout << maxHoldDoublings
 	// IdleBackupTimeout is how long a group keeps a snapshot without a query for it.
 	IdleBackupTimeout = 10 * time.Second
 	// backupChunkBytes is the size of the chunks of a snapshot, in bytes. The group
@@ -53,7 +57,8 @@ func (l *shardLeader) answerBackupQuery(now time.Duration, q *shardpb.BackupQuer
 		}
 		l.endGroupBackup()
 		l.groupBackup = groupBackup{backupNumber: q.Backup, snapshotAttempt: q.Attempt, holdsCommits: true}
-		l.scheduleTask(commitHoldTimeout, func() {
+		doublings := min(max(q.Attempt, 1)-1, maxHoldDoublings)
+		l.scheduleTask(min(l.shard.requests.ScaleTimeout(commitHoldTimeout)<<doublings, maxCommitHold), func() {
 			if x.backupNumber == q.Backup && x.snapshotAttempt == q.Attempt {
 				l.resumeCommits()
 			}

@@ -229,6 +229,6 @@ func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	}
 	d := c.leader.newPromise(routing.ErrLeaderChanged)
 	c.awaitedCheckpoints = append(c.awaitedCheckpoints, d)
-	c.leader.scheduleTask(maxTransferDelay, func() { d.Settle(nil, nil) })
+	c.leader.scheduleTask(c.leader.shard.requests.ScaleTimeout(maxTransferDelay), func() { d.Settle(nil, nil) })
 	return queryReply{pending: d}
 }

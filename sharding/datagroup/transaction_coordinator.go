@@ -206,7 +206,7 @@ func (d *transactionAttempt) mayBeGranted(now, wait time.Duration) bool {
 	case d.deciding:
 		return true // blocked only by other transactions, which end soon
 	case d.queuedParticipant != nil:
-		return now < d.queuedSince+blockedThreshold
+		return now < d.queuedSince+d.leader.shard.requests.ScaleTimeout(blockedThreshold)
 	}
 	return d.wakeAt == 0 // otherwise it pauses after a failure
 }
@@ -222,7 +222,8 @@ func (d *transactionAttempt) queueInNamespace(now time.Duration, p *participantN
 		if d.reservedAt == 0 {
 			d.reservedAt = now
 		}
-		d.scheduleWakeup(min(d.reservedAt+maxWalkPatience, now+max(minWalkPatience, now-d.transactionBegan)))
+		longest := d.leader.shard.requests.ScaleTimeout(maxWalkPatience)
+		d.scheduleWakeup(min(d.reservedAt+longest, now+max(minWalkPatience, now-d.transactionBegan)))
 	}
 	var queueWait time.Duration
 	if d.mayWaitForLocks() {

@@ -91,7 +91,7 @@ func (s *search) known(st consensus.ReplicaStatus) Target {
 
 func (s *search) limit(now time.Duration) time.Duration {
 	s.begin(now)
-	return min(max(s.since+LeaderTimeout, s.patience), s.latest)
+	return min(max(s.since+s.requests.ScaleTimeout(LeaderTimeout), s.patience), s.latest)
 }
 
 func (s *search) begin(now time.Duration) {

@@ -30,6 +30,8 @@ type Config struct {
 	WallClock    func() time.Time
 	RandomSource io.Reader
 	Quotas       Quotas
+	// ElectionTimeout is that of the groups, for ScaleTimeout. 0 means the default.
+	ElectionTimeout time.Duration
 }
 
 // Requests makes the leader requests of one process, for its clients and its groups. They are
