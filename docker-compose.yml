@@ -39,11 +39,16 @@ services:
     volumes: ["n3:/data"]
   prometheus:
     image: prom/prometheus:latest
-    command: ["--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/prometheus"]
+    command:
+      - --config.file=/etc/prometheus/prometheus.yml
+      - --storage.tsdb.path=/prometheus
+      - --web.external-url=http://127.0.0.1:9090
+      - --web.user-assets=/docs # the runbook, to which alerts link
     ports: ["127.0.0.1:9090:9090"]
     volumes:
       - ./deploy/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./deploy/lockd.rules.yml:/etc/prometheus/lockd.rules.yml:ro
+      - ./docs:/docs:ro
       - prometheus:/prometheus
   grafana:
     image: grafana/grafana:latest

@@ -2,6 +2,9 @@
 #
 # severity is "page" if clients notice the trouble now, and "ticket" if there are days left to remove it. No alert
 # fires when the nodes are restarted one after the other.
+#
+# Prometheus itself serves the runbook, so that the links work while lockd is down: start it with --web.user-assets set
+# to a copy of the directory docs. To link to another place, replace "{{ $externalURL }}/user" in this file.
 groups:
   - name: lockd
     rules:
@@ -15,7 +18,7 @@ groups:
         annotations:
           summary: "{{ with $labels.group }}Group {{ . }}{{ else }}A group{{ end }} of lockd has no leader"
           description: "{{ with $labels.group }}No node knows a leader of group {{ . }}{{ else }}All replicas of {{ $value }} groups are down{{ end }}: all requests that need it fail."
-          runbook_url: docs/runbook.md#lockdnoleader
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnoleader"
 
       - alert: LockdNoMajority
         expr: sum(up{job="lockd"}) <= count(up{job="lockd"}) / 2
@@ -24,7 +27,7 @@ groups:
         annotations:
           summary: "Half or more of the lockd nodes are down"
           description: "The cluster needs a majority of its nodes. Nodes that respond: {{ $value }}."
-          runbook_url: docs/runbook.md#lockdnomajority
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnomajority"
 
       - alert: LockdAcquiresFail
         expr: |
@@ -34,7 +37,7 @@ groups:
         annotations:
           summary: "lockd acquires are failing"
           description: "{{ $value | humanizePercentage }} of all acquires fail with unavailable or outcome_unknown."
-          runbook_url: docs/runbook.md#lockdacquiresfail
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdacquiresfail"
 
       - alert: LockdNodeDown
         expr: up{job="lockd"} == 0
@@ -43,7 +46,32 @@ groups:
         annotations:
           summary: "lockd node {{ $labels.instance }} is down"
           description: "{{ $labels.instance }} does not respond. The cluster tolerates fewer failures."
-          runbook_url: docs/runbook.md#lockdnodedown
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnodedown"
+
+      # A target that has left service discovery has no "up" at all. The other nodes report it as a peer until it is
+      # removed from the cluster. The last line leaves failing targets to LockdNodeDown.
+      - alert: LockdNodeMissing
+        expr: |
+          group by (peer) (lockd_peer_connected)
+            unless on (peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
+          and on ()
+            count(group by (peer) (lockd_peer_connected or label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")))
+            > count(up{job="lockd"})
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "lockd node {{ $labels.peer }} is missing from Prometheus's targets"
+          description: "{{ $labels.peer }} is a member of the cluster, but nothing scrapes it. It may be gone."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnodemissing"
+
+      - alert: LockdAllNodesMissing
+        expr: absent(up{job="lockd"})
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "Prometheus has no lockd node to scrape"
+          description: "The job {{ $labels.job }} has no targets. The cluster may be gone, and no other alert can tell."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdallnodesmissing"
 
       - alert: LockdElections
         expr: delta(max by (group) (lockd_group_term)[15m:1m]) > 10
@@ -52,7 +80,7 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} of lockd keeps changing its leader"
           description: "There were {{ $value | humanize }} elections in group {{ $labels.group }} within 15 minutes. Each one briefly stalls the group."
-          runbook_url: docs/runbook.md#lockdelections
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdelections"
 
       # Only for peers that Prometheus can reach: LockdNodeDown tells of the others.
       - alert: LockdPeerUnreachable
@@ -62,7 +90,7 @@ groups:
         annotations:
           summary: "lockd node {{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "Both nodes are up, but {{ $labels.instance }} has no connection to {{ $labels.peer }}."
-          runbook_url: docs/runbook.md#lockdpeerunreachable
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdpeerunreachable"
 
       - alert: LockdSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(lockd_fsync_duration_seconds_bucket[5m]))) > 0.1
@@ -71,7 +99,7 @@ groups:
         annotations:
           summary: "The disk of lockd node {{ $labels.instance }} is slow"
           description: "One in a hundred writes of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer, and changes of locks wait for it."
-          runbook_url: docs/runbook.md#lockdslowdisk
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdslowdisk"
 
       # The label namespace is empty except for --metrics-namespaces.
       - alert: LockdHoldersDie
@@ -82,7 +110,7 @@ groups:
         annotations:
           summary: "lockd clients let their locks expire{{ with $labels.namespace }} in the namespace {{ . }}{{ end }}"
           description: "{{ $value | humanizePercentage }} of the locks are not released by their holders, but expire. Others wait for these locks until then."
-          runbook_url: docs/runbook.md#lockdholdersdie
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdholdersdie"
 
       - alert: LockdMultilockStuck
         expr: max by (group) (lockd_oldest_intent_seconds) > 120
@@ -91,7 +119,7 @@ groups:
         annotations:
           summary: "A multi-lock blocks locks in group {{ $labels.group }} of lockd"
           description: "Locks in group {{ $labels.group }} have been reserved for {{ $value | humanizeDuration }}, and nobody can take them."
-          runbook_url: docs/runbook.md#lockdmultilockstuck
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdmultilockstuck"
 
       # Remove this rule if programs wait on purpose until another one dies.
       - alert: LockdLongWait
@@ -101,7 +129,7 @@ groups:
         annotations:
           summary: "A client has waited long for a lock in group {{ $labels.group }} of lockd"
           description: "The oldest request in group {{ $labels.group }} has waited for {{ $value | humanizeDuration }}."
-          runbook_url: docs/runbook.md#lockdlongwait
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdlongwait"
 
       - alert: LockdDeadlock
         expr: max(lockd_deadlocks) > 0
@@ -110,7 +138,7 @@ groups:
         annotations:
           summary: "lockd clients are deadlocked"
           description: "There are {{ $value }} cycles of leases that wait for each other's locks. None can continue, unless one lease serves several jobs."
-          runbook_url: docs/runbook.md#lockddeadlock
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockddeadlock"
 
       # The node that has served the last backup may be down or gone, so its earlier values count too.
       - alert: LockdNoBackup
@@ -120,7 +148,7 @@ groups:
         annotations:
           summary: "lockd has no recent backup"
           description: "{{ if $value }}The last complete backup was made at {{ $value | humanizeTimestamp }}.{{ else }}There has never been a complete backup.{{ end }}"
-          runbook_url: docs/runbook.md#lockdnobackup
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnobackup"
 
       - alert: LockdCertificateExpires
         expr: lockd_tls_certificate_expires_seconds - time() < 14 * 86400
@@ -129,7 +157,7 @@ groups:
         annotations:
           summary: "A certificate of lockd node {{ $labels.instance }} expires soon"
           description: "The certificate of {{ $labels.instance }} for {{ $labels.use }} is valid for {{ $value | humanizeDuration }}."
-          runbook_url: docs/runbook.md#lockdcertificateexpires
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdcertificateexpires"
 
       - alert: LockdTokenExpires
         expr: min(lockd_access_token_expires_seconds) - time() < 14 * 86400
@@ -138,7 +166,7 @@ groups:
         annotations:
           summary: "A lockd access token expires soon"
           description: "A caller's last token expires in {{ $value | humanizeDuration }}. lockd access list shows which."
-          runbook_url: docs/runbook.md#lockdtokenexpires
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdtokenexpires"
 
       - alert: LockdDiskFull
         expr: lockd_store_free_bytes < 2 * 1024 * 1024 * 1024
@@ -147,4 +175,4 @@ groups:
         annotations:
           summary: "The disk of lockd node {{ $labels.instance }} is almost full"
           description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node exits when the disk is full."
-          runbook_url: docs/runbook.md#lockddiskfull
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskfull"

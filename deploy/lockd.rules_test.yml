@@ -8,6 +8,7 @@ tests:
   - name: a group without a leader, and one that a single node does not know
     interval: 15s
     input_series:
+      - &target {series: 'up{job="lockd",instance="n1"}', values: "1x700"} # keeps LockdAllNodesMissing silent
       - {series: 'lockd_group_has_leader{group="1",instance="n1"}', values: "1x20"}
       - {series: 'lockd_group_has_leader{group="1",instance="n2"}', values: "0x20"}
       - {series: 'lockd_group_has_leader{group="2",instance="n1"}', values: "0x20"}
@@ -23,6 +24,7 @@ tests:
   - name: first the replicas of all groups are up, then none of group 2
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_groups{instance="n1"}', values: "2x20"}
       - {series: 'lockd_group_has_leader{group="1",instance="n1"}', values: "1x20"}
       - {series: 'lockd_group_has_leader{group="2",instance="n2"}', values: "1x8 stale"}
@@ -50,9 +52,66 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdNoMajority",alertstate="firing",severity="page"}', value: 1}
 
+  - name: one pod vanishes from service discovery, and later the other one
+    external_url: http://prometheus.example
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",instance="n1"}', values: "1x15 stale"}
+      - {series: 'lockd_node_info{instance="n1",node="n1"}', values: "1x15 stale"}
+      - {series: 'up{job="lockd",instance="n2"}', values: "1x5 stale"}
+      - {series: 'lockd_node_info{instance="n2",node="n2"}', values: "1x5 stale"}
+      - {series: 'lockd_peer_connected{instance="n1",peer="n2"}', values: "1x5 0x9 stale"}
+    alert_rule_test:
+      - alertname: LockdNodeMissing
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {peer: n2, severity: ticket}
+            exp_annotations:
+              summary: lockd node n2 is missing from Prometheus's targets
+              description: n2 is a member of the cluster, but nothing scrapes it. It may be gone.
+              runbook_url: http://prometheus.example/user/runbook.html#lockdnodemissing
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdNodeMissing",alertstate="firing",peer="n2",severity="ticket"}', value: 1}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAllNodesMissing",alertstate="firing",job="lockd",severity="page"}', value: 1}
+
+  - name: a node is removed from the cluster, and its pod is deleted
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",instance="n1"}', values: "1x20"}
+      - {series: 'lockd_node_info{instance="n1",node="n1"}', values: "1x20"}
+      - {series: 'up{job="lockd",instance="n2"}', values: "1x5 stale"}
+      - {series: 'lockd_node_info{instance="n2",node="n2"}', values: "1x5 stale"}
+      - {series: 'lockd_peer_connected{instance="n1",peer="n2"}', values: "1x5 stale"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+
+  - name: each pod in turn is replaced, and is no target for four minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",instance="n1"}', values: "1x1 stale _x3 1x14"}
+      - {series: 'lockd_node_info{instance="n1",node="n1"}', values: "1x1 stale _x3 1x14"}
+      - {series: 'up{job="lockd",instance="n2"}', values: "1x5 stale _x3 1x10"}
+      - {series: 'lockd_node_info{instance="n2",node="n2"}', values: "1x5 stale _x3 1x10"}
+      - {series: 'up{job="lockd",instance="n3"}', values: "1x9 stale _x3 1x6"}
+      - {series: 'lockd_node_info{instance="n3",node="n3"}', values: "1x9 stale _x3 1x6"}
+      - {series: 'lockd_peer_connected{instance="n1",peer="n2"}', values: "1x1 stale _x3 0x3 1x10"}
+      - {series: 'lockd_peer_connected{instance="n2",peer="n3"}', values: "1x5 stale _x3 0x3 1x6"}
+      - {series: 'lockd_peer_connected{instance="n3",peer="n1"}', values: "1x1 0x3 1x3 stale _x3 1x6"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+
   - name: acquires fail for two minutes, and later for longer
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_acquires_total{outcome="granted"}', values: "0+100x200"}
       - {series: 'lockd_acquires_total{outcome="held"}', values: "0+100x200"}
       - {series: 'lockd_acquires_total{outcome="unavailable"}', values: "0x40 0+50x8 400x52 400+50x100"}
@@ -67,6 +126,7 @@ tests:
   - name: nodes are restarted one after the other, and a group changes its leader each minute
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_group_term{group="1",instance="n1"}', values: "5x40 6x4 7x4 8x4 9x4 10x100"}
       - {series: 'lockd_group_term{group="2",instance="n1"}', values: "5+0.25x160"}
     promql_expr_test:
@@ -78,6 +138,9 @@ tests:
   - name: n1 cannot reach n2, which is up, and n3, which is down
     interval: 15s
     input_series:
+      - {series: 'up{job="lockd",instance="a:8080"}', values: "1x40"}
+      - {series: 'up{job="lockd",instance="b:8080"}', values: "1x40"}
+      - {series: 'up{job="lockd",instance="c:8080"}', values: "0x40"}
       - {series: 'lockd_node_info{instance="a:8080",node="n1"}', values: "1x40"}
       - {series: 'lockd_node_info{instance="b:8080",node="n2"}', values: "1x40"}
       - {series: 'lockd_peer_connected{instance="a:8080",peer="n2"}', values: "0x40"}
@@ -88,10 +151,12 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdPeerUnreachable",alertstate="firing",instance="a:8080",peer="n2",severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="LockdNodeDown",alertstate="firing",instance="c:8080",job="lockd",severity="ticket"}', value: 1}
 
   - name: a disk whose writes take 200 ms, and one with 5 ms
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_fsync_duration_seconds_bucket{instance="n1",le="0.0064"}', values: "0+100x100"}
       - {series: 'lockd_fsync_duration_seconds_bucket{instance="n1",le="0.2048"}', values: "0+100x100"}
       - {series: 'lockd_fsync_duration_seconds_bucket{instance="n1",le="+Inf"}', values: "0+100x100"}
@@ -107,6 +172,7 @@ tests:
   - name: a fifth of the holders in one namespace die, and a single one elsewhere
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_releases_total{reason="released"}', values: "0x200"}
       - {series: 'lockd_releases_total{reason="expired"}', values: "0x40 1x160"}
       - {series: 'lockd_releases_total{reason="released",namespace="jobs"}', values: "0+4x200"}
@@ -120,6 +186,7 @@ tests:
   - name: intents of a multi-lock that waits, and of one that is stuck
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_oldest_intent_seconds{group="1"}', values: "0+15x4 0+15x4 0+15x4 0x20"}
       - {series: 'lockd_oldest_intent_seconds{group="2"}', values: "0+15x40"}
     promql_expr_test:
@@ -131,6 +198,7 @@ tests:
   - name: a wait of four minutes, and one of eight
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_oldest_wait_seconds{group="1"}', values: "0+15x16 0x20"}
       - {series: 'lockd_oldest_wait_seconds{group="2"}', values: "0+15x32"}
     promql_expr_test:
@@ -142,6 +210,7 @@ tests:
   - name: a deadlock, as the node sees it that leads group 0
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_deadlocks{instance="n1"}', values: "0x20 1x20"}
       - {series: 'lockd_deadlocks{instance="n2"}', values: "0x40"}
     promql_expr_test:
@@ -156,6 +225,7 @@ tests:
   - name: the node with the last backup goes away, and nobody makes another one
     interval: 1m
     input_series:
+      - *target
       - {series: 'lockd_last_backup_timestamp_seconds{instance="n1"}', values: "-165600x300"}
       - {series: 'lockd_last_backup_timestamp_seconds{instance="n2"}', values: "-144000x10"}
     promql_expr_test:
@@ -169,6 +239,7 @@ tests:
   - name: certificates and tokens that are valid for 13 and 15 days
     interval: 1m
     input_series:
+      - *target
       - {series: 'lockd_tls_certificate_expires_seconds{instance="n1",use="rest"}', values: "1123200x180"}
       - {series: 'lockd_tls_certificate_expires_seconds{instance="n1",use="peer"}', values: "1296000x180"}
       - {series: 'lockd_access_token_expires_seconds{instance="n1"}', values: "1296000x90 1123200x90"}
@@ -185,6 +256,7 @@ tests:
   - name: disks with 1 GB and 10 GB left
     interval: 15s
     input_series:
+      - *target
       - {series: 'lockd_store_free_bytes{instance="n1"}', values: "1e9x40"}
       - {series: 'lockd_store_free_bytes{instance="n2"}', values: "1e10x40"}
     promql_expr_test:

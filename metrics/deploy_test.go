@@ -14,6 +14,7 @@ import (
 const (
 	rulesFile     = "../deploy/lockd.rules.yml"
 	dashboardFile = "../deploy/grafana/lockd.json"
+	runbookURL    = "{{ $externalURL }}/user/runbook.html"
 )
 
 func readFile(t *testing.T, name string) []byte {
@@ -82,7 +83,7 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 		if s := r.Labels["severity"]; s != "page" && s != "ticket" {
 			t.Errorf("%s has the severity %q", r.Alert, s)
 		}
-		if want := "docs/runbook.md#" + strings.ToLower(r.Alert); r.Annotations["runbook_url"] != want {
+		if want := runbookURL + "#" + strings.ToLower(r.Alert); r.Annotations["runbook_url"] != want {
 			t.Errorf("%s has the runbook %q, want %q", r.Alert, r.Annotations["runbook_url"], want)
 		}
 		if !strings.Contains(runbook, "\n## "+r.Alert+"\n") {

@@ -103,7 +103,7 @@ func TestGeneratedAlertsTable(t *testing.T) {
 		if err := summary.Execute(&text, placeholders); err != nil {
 			t.Fatal(err)
 		}
-		link := "[" + r.Alert + "](" + strings.TrimPrefix(r.Annotations["runbook_url"], "docs/") + ")"
+		link := "[" + r.Alert + "](runbook.md#" + strings.ToLower(r.Alert) + ")"
 		rows = append(rows, []string{link, r.Labels["severity"], r.For, text.String()})
 	}
 	manual.Generated(t, "docs/monitoring.md", "alerts", manual.Table(rows...))
