@@ -109,6 +109,30 @@ func persistAdoptedIndex(store storage.Store, index uint64) error {
 	return nil
 }
 
+// CommitAdoptedEntries raises the stored commit index of the system group to the adopted index. Call it before the
+// replica starts, and after the store has recorded this process.
+//
+// A replica stores its commit index only together with its next write, and otherwise learns it again from a leader.
+// Without a majority of the system group, the node would thus never get back to the topology that it had adopted, and
+// would start none of its data groups. The entry at the adopted index was applied here, so it is committed, and the
+// log has it durably (R2).
+func CommitAdoptedEntries(store storage.Store, adopted uint64) error {
+	states, err := store.GroupStates()
+	if err != nil {
+		return err
+	}
+	for _, st := range states {
+		if st.Group != uint64(routing.SystemGroup) || adopted <= st.HardState.Commit || adopted > st.LastIndex {
+			continue
+		}
+		st.HardState.Commit = adopted
+		if err := store.Write([]storage.GroupWrite{{Group: st.Group, HardState: st.HardState}}, true); err != nil {
+			return fmt.Errorf("commit index of the system group: %w", err)
+		}
+	}
+	return nil
+}
+
 func membersOf(nodes []*shardpb.Node) []routing.Member {
 	var members []routing.Member
 	for _, n := range nodes {

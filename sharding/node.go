@@ -189,6 +189,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
 	n.Router = newRouter(core)
+	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
+		n.raftNode.Close()
+		return nil, err
+	}
 	voters := core.FirstSystemVoters()
 	if cluster != "" || !slices.Contains(voters, core.Self) {
 		voters = nil // the group adds this node to itself

@@ -164,6 +164,9 @@ func (n *simulatedNode) enterCluster() error {
 	if err != nil {
 		return err
 	}
+	if err := sharding.CommitAdoptedEntries(n.disk.store, adopted); err != nil {
+		return err
+	}
 	n.clusterCore = sharding.NewCore(sharding.CoreConfig{
 		Requests: routing.Config{
 			Self: n.id, Boot: n.bootID, Now: n.localClock, AfterFunc: n.afterFunc, RandomSource: n.sim.randomSource,

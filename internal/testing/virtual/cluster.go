@@ -13,6 +13,7 @@ import (
 	"lockd/consensus/storage/memstore"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/virtualnet"
+	"lockd/sharding"
 	"lockd/sharding/routing"
 )
 
@@ -22,6 +23,7 @@ type virtualCluster struct {
 	network         *virtualnet.Network
 	nodes           []*virtualNode
 	initialMembers  []routing.Member
+	configure       func(*sharding.Config) // changes the settings of each process
 	clusterLogs     *clusterLogs
 	endingProcesses sync.WaitGroup // processes that have crashed, while their goroutines end
 }
@@ -30,8 +32,13 @@ type virtualCluster struct {
 // when it is ready. The test must run in a bubble, and closes the cluster at its end.
 func newVirtualCluster(t testing.TB, seed uint64) *virtualCluster {
 	t.Helper()
-	c := &virtualCluster{t: t, network: virtualnet.New(seed), clusterLogs: &clusterLogs{}}
-	const nodeCount = 3
+	return newConfiguredCluster(t, seed, 3, func(*sharding.Config) {})
+}
+
+// newConfiguredCluster is newVirtualCluster with any number of nodes, and with changed settings.
+func newConfiguredCluster(t testing.TB, seed uint64, nodeCount int, configure func(*sharding.Config)) *virtualCluster {
+	t.Helper()
+	c := &virtualCluster{t: t, network: virtualnet.New(seed), configure: configure, clusterLogs: &clusterLogs{}}
 	for i := range nodeCount {
 		c.nodes = append(c.nodes, &virtualNode{name: fmt.Sprintf("n%d", i+1), cluster: c, disk: &virtualDisk{Store: memstore.New()}})
 		c.initialMembers = append(c.initialMembers, routing.Member{Name: c.nodes[i].name, PeerAddr: c.nodes[i].name + peerPort})

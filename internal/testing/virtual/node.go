@@ -62,14 +62,16 @@ func (n *virtualNode) startProcess() {
 		}
 	}
 	log := c.clusterLogs.nodeLogger(n.name)
-	var err error
-	p.clusterNode, err = sharding.Open(context.Background(), sharding.Config{
+	config := sharding.Config{
 		Name: n.name, Hello: transport.Hello{Listen: n.name + restPort, PeerListen: n.name + peerPort, Version: "virtual"},
 		Cluster:  systemgroup.Config{InitialMembers: c.initialMembers, GroupCount: 3},
 		Listener: p.networkInterface.Listen(n.name + peerPort), Dialer: p.networkInterface.Dial,
 		Store: n.disk, Heartbeat: heartbeatInterval, ElectionTimeout: electionTimeout, SnapshotBytes: snapshotBytes,
 		Fatal: fatal, Logger: log,
-	})
+	}
+	c.configure(&config)
+	var err error
+	p.clusterNode, err = sharding.Open(context.Background(), config)
 	if err != nil {
 		c.t.Fatalf("%s: %v", n.name, err)
 	}
