@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
-	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -74,35 +72,6 @@ func stands(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 		return true
 	}
 	return l.Mode == leasepb.Mode_MODE_PERMIT && v.Permits+l.Permits > v.Limit
-}
-
-// Keepalive implements the Service of the REST API. It sends one query to each group, all
-// at the same time.
-func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
-	out := routing.NewKeepaliveResults(ids)
-	topology, err := r.awaitTopology(ctx)
-	if err != nil {
-		for i := range out {
-			out[i].Err = err
-		}
-		return out
-	}
-	batches := routing.SplitByGroup(topology.Ring, out)
-	if len(batches) == 0 {
-		return out
-	}
-	renew := func(b *routing.KeepaliveBatch) {
-		if err := r.runRequest(ctx, r.core.NewRequestByHash(b.Hash(), b)); err != nil {
-			b.FailRemaining(err)
-		}
-	}
-	var others sync.WaitGroup
-	for _, b := range batches[1:] {
-		others.Go(func() { renew(b) })
-	}
-	renew(batches[0])
-	others.Wait()
-	return out
 }
 
 // ChangeTTL implements the Service of the REST API.

@@ -40,6 +40,7 @@ type Core struct {
 	dataGroups   datagroup.Config
 	system       systemgroup.Config
 	processLinks *datagroup.ProcessLinks
+	renewalPace  renewalPace
 	shards       atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
 	deadlocks    atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
 }
@@ -106,6 +107,13 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 	if t.SystemLogIndex < c.adoption.index || me == nil {
 		return nil // the node replays its log, or was not a member yet
 	}
+	// The index is stored first, so that no crash leads back to a topology before one that had an effect.
+	if t.SystemLogIndex > c.adoption.index {
+		if err := persistAdoptedIndex(host.Store, t.SystemLogIndex); err != nil {
+			return err
+		}
+		c.adoption.index = t.SystemLogIndex
+	}
 	// Unchanged members are not set again: at its start, this node may have been given
 	// newer addresses than the log has.
 	members := membersOf(t.Nodes)
@@ -124,12 +132,6 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 	}
 	if me.Retired {
 		host.OnRetired()
-	}
-	if t.SystemLogIndex > c.adoption.index {
-		if err := persistAdoptedIndex(host.Store, t.SystemLogIndex); err != nil {
-			return err
-		}
-		c.adoption.index = t.SystemLogIndex
 	}
 	if err := c.stopRemovedReplicas(t, host); err != nil {
 		return err

@@ -27,6 +27,11 @@ type KeepaliveBatch struct {
 	results []*lease.KeepaliveResult // of the leases without an answer
 	// outcomeUnknown: a leader that did not answer may have renewed the leases.
 	outcomeUnknown bool
+	askedAt        time.Duration // when the last query was sent
+
+	// OnResults, if set, receives each result once, when it is final. roundTrip is the duration of the query that
+	// returned the results, or 0 if the batch has failed. It is called on any goroutine, and must not block.
+	OnResults func(results []*lease.KeepaliveResult, roundTrip time.Duration)
 }
 
 // SplitByGroup returns one batch for each group that is the home of some of the leases in out. The
@@ -47,8 +52,21 @@ func SplitByGroup(ring *ring.Ring, out []lease.KeepaliveResult) (batches []*Keep
 // Hash returns the hash of the first lease without an answer.
 func (b *KeepaliveBatch) Hash() uint64 { return b.results[0].Lease.HomeHash() }
 
+// Group returns the group for which the batch was made.
+func (b *KeepaliveBatch) Group() consensus.GroupID { return b.group }
+
+// Leases returns the leases without a result.
+func (b *KeepaliveBatch) Leases() []lease.ID {
+	ids := make([]lease.ID, len(b.results))
+	for i, r := range b.results {
+		ids[i] = r.Lease
+	}
+	return ids
+}
+
 // question implements job.
-func (b *KeepaliveBatch) question(time.Duration, Target) Question {
+func (b *KeepaliveBatch) question(now time.Duration, _ Target) Question {
+	b.askedAt = now
 	ids := make([]byte, 0, len(b.results)*len(lease.ID{}))
 	for _, r := range b.results {
 		ids = append(ids, r.Lease[:]...)
@@ -60,7 +78,7 @@ func (b *KeepaliveBatch) question(time.Duration, Target) Question {
 // lease twice does no harm.
 func (b *KeepaliveBatch) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
 	if err == nil {
-		if err = b.takeAnswer(answer); err == nil {
+		if err = b.takeAnswer(answer, now-b.askedAt); err == nil {
 			return true
 		}
 	}
@@ -85,16 +103,25 @@ func (b *KeepaliveBatch) FailRemaining(err error) {
 	for _, r := range b.results {
 		r.Err = err
 	}
+	b.report(b.results, 0)
+	b.results = nil
+}
+
+func (b *KeepaliveBatch) report(results []*lease.KeepaliveResult, roundTrip time.Duration) {
+	if b.OnResults != nil && len(results) > 0 {
+		b.OnResults(results, roundTrip)
+	}
 }
 
 // takeAnswer stores the results of a query, and keeps the leases without a result for
 // the next query. It returns an error if there are any.
-func (b *KeepaliveBatch) takeAnswer(answer proto.Message) (left error) {
+func (b *KeepaliveBatch) takeAnswer(answer proto.Message, roundTrip time.Duration) (left error) {
 	a, ok := answer.(*shardpb.Renewals)
 	if !ok || len(a.Renewals) != len(b.results) {
 		return ErrUnexpectedAnswer
 	}
 	results := b.results
+	final := results[:0]
 	b.results = nil
 	for i, o := range a.Renewals {
 		to := results[i]
@@ -102,8 +129,10 @@ func (b *KeepaliveBatch) takeAnswer(answer proto.Message) (left error) {
 		case shardpb.Renewed_RENEWED:
 			to.TTL, to.ExpiresIn = time.Duration(o.TtlMs)*time.Millisecond, time.Duration(o.ExpiresInMs)*time.Millisecond
 			to.LostLocks, to.LostCount = o.Lost, int(o.LostCount)
+			final = append(final, to)
 		case shardpb.Renewed_RENEWED_NOT_FOUND:
 			to.Err = lease.ErrLeaseNotFound
+			final = append(final, to)
 		case shardpb.Renewed_RENEWED_EXPIRING:
 			left = ErrExpiring
 			b.results = append(b.results, to)
@@ -112,5 +141,6 @@ func (b *KeepaliveBatch) takeAnswer(answer proto.Message) (left error) {
 			b.results = append(b.results, to)
 		}
 	}
+	b.report(final, roundTrip)
 	return left
 }

@@ -66,10 +66,10 @@ func TestKeepalivesSurviveEncoding(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if short := (&KeepaliveBatch{results: b.results[:1]}); short.takeAnswer(answer) == nil {
+	if short := (&KeepaliveBatch{results: b.results[:1]}); short.takeAnswer(answer, 0) == nil {
 		t.Error("an answer of another length was taken")
 	}
-	err = b.takeAnswer(answer)
+	err = b.takeAnswer(answer, 0)
 	if o := results[0]; err != nil || o.TTL != time.Second || o.ExpiresIn != time.Second/2 || o.LostCount != 200 || !proto.Equal(o.LostLocks[0], lost) || !errors.Is(results[1].Err, lease.ErrLeaseNotFound) {
 		t.Errorf("answered %v, %v", results, err)
 	}
