@@ -37,6 +37,8 @@ type Lock struct {
 	renewAt    time.Duration
 	holdUntil  time.Duration // others cannot get the lock before, see Client.Hold
 	hasLongTTL bool          // the lease was made with Client.Hold as its TTL, and must get a shorter one
+	isFailing  bool          // the last response to a keepalive had an error for this lease
+	renewalErr error         // of the last attempt to renew it
 	lostErr    error         // set when the lock is lost
 	leaseEnded bool          // there is nothing left to release
 }

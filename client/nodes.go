@@ -51,6 +51,11 @@ func baseURL(addr string) string {
 
 func (n *nodeList) isNamed(node string) bool { return slices.Contains(n.named, node) }
 
+// after returns the named node that follows another one.
+func (n *nodeList) after(node string) string {
+	return n.named[(slices.Index(n.named, node)+1)%len(n.named)]
+}
+
 // choose returns the node to ask about a namespace, "" for requests about several. busy
 // has the nodes of open requests that wait for the same: the new request goes to the one
 // that has the fewest of them.

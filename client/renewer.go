@@ -26,21 +26,52 @@ const (
 	renewPauses = 10
 )
 
-// leaseRenewer keeps the locks of a client: it renews all of them together, and ends
+// leaseRenewer keeps the locks of a client: it renews them in batches, and ends
 // the context of each one that it cannot keep. Its goroutine runs while there are
 // locks.
 type leaseRenewer struct {
 	client *Client
 	wake   chan struct{} // has a value when run should look at the locks before stepAt
 
-	mu         sync.Mutex
-	held       map[*Lock]struct{}
-	isRunning  bool
-	stepAt     time.Duration // when run looks at the locks next
-	isRenewing bool          // a request is open
-	failures   int           // since the last success
-	lastErr    error
+	mu        sync.Mutex
+	held      map[*Lock]struct{}
+	isRunning bool
+	stepAt    time.Duration // when run looks at the locks next
+	lanes     [laneCount]renewalLane
+}
+
+// renewalLane renews some of the locks, with its own requests, pauses and node. So the locks of a group without a
+// leader do not delay the others.
+type renewalLane struct {
+	isRenewing bool // a request is open
+	failures   int  // since the last success
 	retryAt    time.Duration
+	node       string // that gets the next keepalive; "" for the client's current one
+}
+
+const (
+	healthyLane = iota
+	failingLane // for the locks for which the last response had an error
+	ttlLane     // gives the locks with hasLongTTL their shorter TTL
+	laneCount
+)
+
+// keepaliveLane returns the lane that sends the keepalives of a lock. leaseRenewer.mu is held.
+func (l *Lock) keepaliveLane() int {
+	if l.isFailing {
+		return failingLane
+	}
+	return healthyLane
+}
+
+// dueIn returns when a lane has to renew a lock, or false if the lane does not renew it. A lease with a long TTL needs
+// keepalives only if it could not get a shorter one for so long that it would soon end, as during an upgrade of the
+// cluster. leaseRenewer.mu is held.
+func (l *Lock) dueIn(lane int, now time.Duration) (at time.Duration, isInLane bool) {
+	if lane == ttlLane {
+		return l.renewAt, l.hasLongTTL
+	}
+	return l.renewAt, lane == l.keepaliveLane() && (!l.hasLongTTL || l.validUntil-now <= l.ttl*2/3)
 }
 
 func newLeaseRenewer(c *Client) *leaseRenewer {
@@ -103,8 +134,8 @@ func (r *leaseRenewer) loseIfExpired(l *Lock, now time.Duration) {
 		return
 	}
 	reason := "it was not renewed in time"
-	if r.lastErr != nil {
-		reason += ": " + r.lastErr.Error()
+	if l.renewalErr != nil {
+		reason += ": " + l.renewalErr.Error()
 	}
 	r.lose(l, true, reason)
 }
@@ -128,77 +159,75 @@ func (r *leaseRenewer) step(now time.Duration) (pause time.Duration, more bool) 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stepAt = now + sleepCheckInterval
-	renewAt := r.stepAt
 	for l := range r.held {
 		r.loseIfExpired(l, now)
 		if l.lostErr == nil {
-			r.stepAt, renewAt = min(r.stepAt, l.validUntil), min(renewAt, l.renewAt)
+			r.stepAt = min(r.stepAt, l.validUntil)
+		}
+		if needsKeepaliveAt := l.validUntil - l.ttl*2/3; l.hasLongTTL && needsKeepaliveAt > now {
+			r.stepAt = min(r.stepAt, needsKeepaliveAt)
 		}
 	}
 	if len(r.held) == 0 {
 		r.isRunning = false
+		for i := range r.lanes {
+			r.lanes[i].node = ""
+		}
 		return 0, false
 	}
-	renewAt = max(renewAt, r.retryAt)
-	switch {
-	case r.isRenewing: // the answer wakes run
-	case renewAt > now:
-		r.stepAt = min(r.stepAt, renewAt)
-	default:
-		r.isRenewing = true
-		go r.renewAll(r.nextBatch(now))
+	for lane := range r.lanes {
+		r.stepLane(lane, now)
 	}
 	return r.stepAt - now, true
 }
 
-// nextBatch returns all locks whose lease has the right TTL, or the most urgent ones if there are too many for one
-// request. A lease with a long TTL is among them if it could not get a shorter one for so long that it would soon
-// end, as during an upgrade of the cluster. long has the locks whose lease should get a shorter TTL instead of a
-// keepalive. r.mu is held.
-func (r *leaseRenewer) nextBatch(now time.Duration) (long, batch []*Lock, leases []string, timeout time.Duration) {
-	timeout = callTimeout
+// stepLane starts the requests of a lane if they are due, and otherwise lowers stepAt to that time. r.mu is held.
+func (r *leaseRenewer) stepLane(index int, now time.Duration) {
+	lane := &r.lanes[index]
+	if lane.isRenewing {
+		return // the response wakes run
+	}
+	var batch []*Lock
+	renewAt, timeout := r.stepAt, callTimeout
 	for l := range r.held {
-		timeout = min(timeout, l.ttl/renewTimeouts)
-		if l.hasLongTTL {
-			long = append(long, l)
-		}
-		if !l.hasLongTTL || l.validUntil-now < l.ttl*2/3 {
+		if at, isInLane := l.dueIn(index, now); isInLane {
 			batch = append(batch, l)
+			renewAt, timeout = min(renewAt, at), min(timeout, l.ttl/renewTimeouts)
 		}
 	}
-	if len(batch) > api.MaxKeepaliveLeases {
-		slices.SortFunc(batch, func(a, b *Lock) int { return cmp.Compare(a.renewAt, b.renewAt) })
-		batch = batch[:api.MaxKeepaliveLeases]
+	if renewAt = max(renewAt, lane.retryAt); renewAt > now {
+		r.stepAt = min(r.stepAt, renewAt)
+		return
 	}
-	for _, l := range batch {
-		leases = append(leases, l.lease)
-	}
-	return long, batch, leases, timeout
+	lane.isRenewing = true
+	go func() {
+		if index == ttlLane {
+			r.shortenTTLs(batch, timeout)
+		} else {
+			r.renew(lane, batch, timeout)
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		lane.isRenewing = false
+		r.signal()
+	}()
 }
 
 // maxTTLChanges is how many changes of TTLs are sent at the same time.
 const maxTTLChanges = 32
 
-// renewAll renews the locks in batch with one request, and gives the leases in long their
-// shorter TTL at the same time.
-func (r *leaseRenewer) renewAll(long, batch []*Lock, leases []string, timeout time.Duration) {
+// shortenTTLs calls shortenTTL for all locks, and waits for the responses.
+func (r *leaseRenewer) shortenTTLs(locks []*Lock, timeout time.Duration) {
 	var changes sync.WaitGroup
 	slots := make(chan struct{}, maxTTLChanges)
-	for _, l := range long {
+	for _, l := range locks {
 		changes.Go(func() {
 			slots <- struct{}{}
 			r.shortenTTL(l, timeout)
 			<-slots
 		})
 	}
-	if len(batch) > 0 {
-		r.renew(batch, leases, timeout)
-	}
 	changes.Wait()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.isRenewing = false
-	r.signal()
 }
 
 // shortenTTL gives a lease the TTL of the client, which also renews it. The cluster keeps
@@ -217,16 +246,30 @@ func (r *leaseRenewer) shortenTTL(l *Lock, timeout time.Duration) {
 		l.hasLongTTL = false
 		err = r.applyResult(l, now, sentAt, &result)
 	}
-	if err != nil {
-		r.noteFailure(now, err)
+	if l.renewalErr = err; err != nil {
+		r.backOff(&r.lanes[ttlLane], now, err)
+		return
 	}
+	r.lanes[ttlLane].failures = 0
 }
 
-// renew sends one keepalive for a batch of locks to one node.
-func (r *leaseRenewer) renew(batch []*Lock, leases []string, timeout time.Duration) {
+// renew sends one keepalive to the node of a lane: for all locks of the batch, or for the most urgent ones if there
+// are too many for one request.
+func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Duration) {
+	r.mu.Lock()
+	if len(batch) > api.MaxKeepaliveLeases {
+		slices.SortFunc(batch, func(a, b *Lock) int { return cmp.Compare(a.renewAt, b.renewAt) })
+		batch = batch[:api.MaxKeepaliveLeases]
+	}
+	var leases []string
+	for _, l := range batch {
+		leases = append(leases, l.lease)
+	}
+	node := cmp.Or(lane.node, r.client.nodes.choose(r.client.clock(), "", nil))
+	r.mu.Unlock()
+
 	var answer api.KeepaliveResults
 	keepalive := &Request{Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: &api.KeepaliveRequest{Leases: leases}}
-	node := r.client.nodes.choose(r.client.clock(), "", nil)
 	sentAt, err := r.client.sendTo(context.Background(), node, keepalive, timeout, &answer)
 	if err == nil && len(answer.Results) != len(batch) {
 		err = errors.New("the answer to the keepalive names other leases")
@@ -234,28 +277,49 @@ func (r *leaseRenewer) renew(batch []*Lock, leases []string, timeout time.Durati
 	now := r.client.clock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err == nil {
-		for i, l := range batch {
-			if failed := r.applyResult(l, now, sentAt, &answer.Results[i]); failed != nil {
-				err = failed // one of them is enough to tell why
-			}
-		}
-		if err != nil {
-			r.client.nodes.noteFailure(now, node, false) // it may be cut off from the cluster
-		}
-	}
 	if err != nil {
-		r.noteFailure(now, err)
+		for _, l := range batch {
+			l.renewalErr = err
+		}
+		lane.node = r.client.nodes.after(node)
+		r.backOff(lane, now, err)
 		return
 	}
-	r.failures, r.lastErr = 0, nil
+	var failed []*Lock
+	for i, l := range batch {
+		l.renewalErr = r.applyResult(l, now, sentAt, &answer.Results[i])
+		if l.isFailing = l.renewalErr != nil; l.isFailing {
+			failed = append(failed, l)
+		}
+	}
+	r.planRetries(lane, node, now, failed, len(failed) == len(batch))
 }
 
-// noteFailure sets the time of the next attempt. r.mu is held.
-func (r *leaseRenewer) noteFailure(now time.Duration, err error) {
-	r.failures++
-	r.lastErr = err
-	r.retryAt = now + min(r.client.pauseAfter(r.failures, err), r.client.ttl()/renewPauses)
+// planRetries chooses the next node and time of the lanes, after a node has responded to a keepalive of one of them.
+// r.mu is held.
+func (r *leaseRenewer) planRetries(lane *renewalLane, node string, now time.Duration, failed []*Lock, allFailed bool) {
+	failing := &r.lanes[failingLane]
+	if len(failed) == 0 || lane != failing {
+		lane.node, lane.failures = node, 0
+	}
+	if len(failed) == 0 {
+		return
+	}
+	if lane != failing {
+		failing.failures = 0 // these locks have failed only once, whatever happened to the others
+		if allFailed {       // the node may be cut off from the cluster
+			r.client.nodes.noteFailure(now, node, false)
+			lane.node = r.client.nodes.after(node)
+		}
+	}
+	failing.node = r.client.nodes.after(node)
+	r.backOff(failing, now, failed[0].renewalErr)
+}
+
+// backOff sets the time of a lane's next attempt. r.mu is held.
+func (r *leaseRenewer) backOff(lane *renewalLane, now time.Duration, err error) {
+	lane.failures++
+	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), r.client.ttl()/renewPauses)
 }
 
 // applyResult applies the answer about one lock. It returns an error if the keepalive

@@ -101,7 +101,8 @@ class Client:
         if isinstance(addrs, str):
             addrs = addrs.split(",")
         addrs = [addr.strip().rstrip("/") for addr in addrs if addr.strip()] or ["127.0.0.1:8080"]
-        self._nodes = [addr if "://" in addr else "http://" + addr for addr in addrs]  # the first is asked next
+        urls = (addr if "://" in addr else "http://" + addr for addr in addrs)
+        self._nodes = list(dict.fromkeys(urls))  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
@@ -118,9 +119,7 @@ class Client:
         self._turns = {}  # by Lock: the thread that is in its block, and then those that wait to enter
         self._untold = []  # lost locks whose on_lost was not called yet
         self._has_thread = False
-        self._is_renewing = False
-        self._renewal_error = None  # of the last keepalive
-        self._retry_at = 0
+        self._healthy_lane, self._failing_lane = _Lane(), _Lane()
 
     def _read_token(self):
         """Return the access token. While its file is being replaced, the last one counts."""
@@ -184,38 +183,53 @@ class Client:
                     self._untold = [lock for lock in self._untold if not _start_thread(lock._on_lost, lock)]
                     # Timers stand still while the machine sleeps, and leases do not.
                     wake_at = min([now + 1] + [lock._valid_until for lock in self._held])
-                    if self._held and not self._is_renewing:
-                        batch = sorted(self._held, key=lambda lock: lock._renew_at)[:_MAX_KEEPALIVE_LEASES]
-                        renew_at = max(batch[0]._renew_at, self._retry_at)
-                        if renew_at <= now:
-                            # In a thread of its own, because a lock can expire meanwhile.
-                            self._is_renewing = _start_thread(self._renew, batch)
-                            if not self._is_renewing:
-                                wake_at = min(wake_at, now + self._ttl / 30)
-                        else:
-                            wake_at = min(wake_at, renew_at)
+                    for lane in (self._healthy_lane, self._failing_lane):
+                        wake_at = min(wake_at, self._start_renewal(lane, now))
                     self._changed.wait(max(wake_at - now, 0))
             finally:
                 self._has_thread = False
+                self._healthy_lane.node = None
 
-    def _renew(self, batch):
-        """Renew the leases of some locks with one request."""
+    def _start_renewal(self, lane, now):
+        """Renew the locks of a lane if that is due. Return when to look at the lane again."""
+        locks = [lock for lock in self._held if lock._lane is lane]
+        if not locks or lane.is_renewing:
+            return math.inf
+        batch = sorted(locks, key=lambda lock: lock._renew_at)[:_MAX_KEEPALIVE_LEASES]
+        renew_at = max(batch[0]._renew_at, lane.retry_at)
+        if renew_at > now:
+            return renew_at
+        # In a thread of its own, because a lock can expire meanwhile.
+        lane.is_renewing = _start_thread(lambda batch: self._renew(lane, batch), batch)
+        return math.inf if lane.is_renewing else now + self._ttl / 30
+
+    def _renew(self, lane, batch):
+        """Renew the leases of some locks of a lane with one request."""
         body = {"leases": [lock._lease for lock in batch]}
-        request = _Request(self, "/v1/leases/keepalive", body, min(_CALL_TIMEOUT, self._ttl / 6))
+        request = _Request(self, "/v1/leases/keepalive", body, min(_CALL_TIMEOUT, self._ttl / 6), node=lane.node)
         error, results = None, []
         try:
             results = request.send().get("results", [])
         except LockdError as e:
             error = e
+        if not error and len(results) != len(batch):
+            error, results = LockdError("the answer to the keepalive names other leases"), []
         with self._changed:
-            now = _clock()
+            now, nodes = _clock(), self._nodes
+            next_node = nodes[(nodes.index(request.node) + 1) % len(nodes)]
+            for lock in batch:
+                lock._renewal_error = error
             for lock, result in zip(batch, results):
-                error = lock._apply_renewal(now, request.sent_at, result) or error
-            if results and error:
+                lock._renewal_error = lock._apply_renewal(now, request.sent_at, result)
+                lock._lane = self._failing_lane if lock._renewal_error else self._healthy_lane
+            failed = [lock for lock in batch if lock._renewal_error]
+            lane.node = next_node if len(failed) == len(batch) else request.node
+            if failed:
+                retrying = lane if error else self._failing_lane
+                retrying.node, retrying.retry_at = next_node, now + self._ttl / 30
+            if len(failed) == len(batch) and lane is self._healthy_lane:
                 self._avoid(request.node)  # it may be cut off from the cluster
-            self._renewal_error = error
-            self._retry_at = now + self._ttl / 30 if error else 0
-            self._is_renewing = False
+            lane.is_renewing = False
             self._changed.notify_all()
 
     def _avoid(self, node):
@@ -351,6 +365,19 @@ class Lock:
                 self._client._changed.notify_all()
 
 
+class _Lane:
+    """Renews some of a client's locks, with its own requests, pauses and node.
+
+    Locks for which the last response had an error use a second lane. So a group without a leader
+    does not delay the locks of the others.
+    """
+
+    def __init__(self):
+        self.is_renewing = False
+        self.retry_at = 0
+        self.node = None  # that gets the next keepalive; None for the client's current one
+
+
 class _Grant:
     """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
 
@@ -364,6 +391,8 @@ class _Grant:
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
         self._block_thread = None  # that has used it for a with statement
+        self._lane = client._healthy_lane
+        self._renewal_error = None  # of the last keepalive
         self._valid_until = 0  # when others may get the lock
         self._extend(_clock(), sent_at, grant)
 
@@ -426,7 +455,7 @@ class _Grant:
 
     def _lose_if_expired(self, now):
         if now >= self._valid_until:
-            self._lose("it was not renewed in time: %s" % (self._client._renewal_error or "the process stood still"))
+            self._lose("it was not renewed in time: %s" % (self._renewal_error or "the process stood still"))
 
     def _lose(self, reason):
         if self in self._client._held:
@@ -545,9 +574,9 @@ class _Acquisition:
 class _Request:
     """One request to one node."""
 
-    def __init__(self, client, path, body, timeout, key="", busy_nodes=()):
+    def __init__(self, client, path, body, timeout, key="", busy_nodes=(), node=None):
         self.client = client
-        self.node = min(client._nodes, key=busy_nodes.count)
+        self.node = node or min(client._nodes, key=busy_nodes.count)
         self.path = path
         self.body = json.dumps(body)
         self.timeout = timeout
