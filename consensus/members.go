@@ -52,6 +52,18 @@ func (n *Node) acceptPeer(h transport.Hello) error {
 	return err
 }
 
+// locatePeer is transport.Config.OnPeerFound.
+func (n *Node) locatePeer(h transport.Hello) (isMember bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	changed, err := n.peerRegistry.locatePeer(n.cfg.Now(), h)
+	if changed {
+		n.log.Info().Uint64("peer", h.Node).Str("addr", h.PeerListen).Msg("found a peer at another address")
+		n.transport.SetPeerAddr(h.Node, h.PeerListen)
+	}
+	return err == nil
+}
+
 // checkFormat refuses a process that has no data format in common with this one. The
 // error names the node to upgrade.
 func (n *Node) checkFormat(h transport.Hello) error {

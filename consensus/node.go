@@ -151,6 +151,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		return nil, err
 	}
 	registry.namesAreProven = cfg.Certificates.ProveNames()
+	registry.electionTimeout = cfg.ElectionTimeout
 	n := &Node{cfg: cfg, log: cfg.Logger, store: store, peerRegistry: registry, peerCommits: NewPeerCommits(store), stop: make(chan struct{})}
 	n.oldestFormat = oldestPeerFormat(cfg.Hello, data.FormatNumber)
 	n.standstillDetector = NewStandstillDetector(cfg.Now(), cfg.ElectionTimeout)
@@ -158,9 +159,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	n.storeWriter = newStoreWriter(store, cfg.Observer.Fsync, n.reportFatal, cfg.Now)
 	peers := map[uint64]string{}
 	for id, p := range cfg.Members {
-		if id != cfg.ID {
-			peers[uint64(id)] = p.Addr
-		}
+		peers[uint64(id)] = p.Addr
 	}
 	self, me := cfg.Hello, registry.identity
 	self.ClusterID, self.Name, self.Node, self.StoreID, self.Boot = me.ClusterID, me.Name, uint64(me.Node), me.StoreID, cfg.Boot
@@ -168,6 +167,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 	n.transport = transport.New(transport.Config{
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
+		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()

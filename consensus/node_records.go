@@ -32,7 +32,7 @@ func loadIdentity(store storage.Store, name string, id NodeID, boot uint64) (nod
 		return me, storage.SaveRecord(store, identityKey, me)
 	case me.Name != name || me.Node != id:
 		return nodeIdentity{}, fmt.Errorf("this data directory belongs to node %q (raft id %d), not to %q (raft id %d): "+
-			"start it under its own name, or give this node an empty directory", me.Name, me.Node, name, id)
+			"start it under its own name, or give this node another --data-dir", me.Name, me.Node, name, id)
 	}
 	return me, nil
 }

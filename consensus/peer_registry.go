@@ -21,6 +21,8 @@ type PeerRegistry struct {
 	// namesAreProven means that processes prove their names with certificates, but not
 	// their raft ids.
 	namesAreProven bool
+	// electionTimeout lengthens processSilenceTimeout on a slow network.
+	electionTimeout time.Duration
 	// heardClusterID is the cluster id that a member has sent, while identity has none.
 	heardClusterID string
 	members        map[NodeID]Peer   // replaced, never changed
@@ -127,8 +129,36 @@ func (r *PeerRegistry) SetMembers(members map[NodeID]Peer, removed map[NodeID]st
 // it is reached at h.PeerListen. A *LostCommitsError means that the fault is with this
 // node, which must end.
 func (r *PeerRegistry) AcceptPeer(now time.Duration, h transport.Hello) (changed bool, err error) {
+	if changed, err = r.checkIdentity(now, h); err != nil {
+		return changed, err
+	}
+	if err := r.checkOwnCommits(h); err != nil {
+		return changed, err
+	}
+	if r.identity.ClusterID == "" && h.ClusterID != "" {
+		r.heardClusterID = h.ClusterID
+	}
+	return r.useAddress(h) || changed, nil
+}
+
+// locatePeer takes the address of a process that was met by chance, if it is a member. changed is
+// as for AcceptPeer, which still decides whether the two nodes talk.
+func (r *PeerRegistry) locatePeer(now time.Duration, h transport.Hello) (changed bool, err error) {
+	if h.ClusterID == "" || r.identity.ClusterID == "" {
+		return false, transport.ErrNotKnownYet // names and raft ids are the same in many clusters
+	}
+	if changed, err = r.checkIdentity(now, h); err != nil {
+		return changed, err
+	}
+	return r.useAddress(h) || changed, nil
+}
+
+// checkIdentity returns an error unless a process is the only one of a member, and has its data.
+// changed is true if the member is new to this node.
+func (r *PeerRegistry) checkIdentity(now time.Duration, h transport.Hello) (changed bool, err error) {
 	if h.ClusterID != "" && r.identity.ClusterID != "" && h.ClusterID != r.identity.ClusterID {
-		return false, fmt.Errorf("node %q is of cluster %s, node %q of cluster %s: give one of them the other's --cluster, or an empty data directory", h.Name, h.ClusterID, r.identity.Name, r.identity.ClusterID)
+		return false, fmt.Errorf("node %q is of cluster %s, node %q of cluster %s: check their addresses and --data-dir",
+			h.Name, h.ClusterID, r.identity.Name, r.identity.ClusterID)
 	}
 	if h.Node == uint64(r.identity.Node) {
 		return false, fmt.Errorf("two nodes have raft id %d: %q and %q; check --name and --cluster", h.Node, h.Name, r.identity.Name)
@@ -145,16 +175,7 @@ func (r *PeerRegistry) AcceptPeer(now time.Duration, h transport.Hello) (changed
 	}
 	// This check comes before checkOwnCommits: a process with a copied data directory
 	// must not end this node.
-	if err := r.refuseDuplicateProcess(now, h); err != nil {
-		return changed, err
-	}
-	if err := r.checkOwnCommits(h); err != nil {
-		return changed, err
-	}
-	if r.identity.ClusterID == "" && h.ClusterID != "" {
-		r.heardClusterID = h.ClusterID
-	}
-	return r.useAddress(h) || changed, nil
+	return changed, r.refuseDuplicateProcess(now, h)
 }
 
 // useAddress stores the address that a member has sent, and reports whether it is another one.
@@ -177,6 +198,7 @@ func (r *PeerRegistry) checkOwnCommits(h transport.Hello) error {
 	known, found := r.lost[peer]
 	lost := &LostCommitsError{NodeName: r.identity.Name, PeerName: h.Name, CommitNumber: h.HeardCommit}
 	switch {
+	case h.MayBeMisdirected: // heard may be of another store: it neither proves a loss nor refutes one
 	case found && known == heard:
 		return lost
 	case r.bootHistory.lacksCommit(heard, r.store.LastSyncedCommit()):
@@ -240,7 +262,7 @@ func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error
 	case mine:
 		return false, fmt.Errorf("node %q (raft id %d) is not a member that node %q knows: %w", h.Name, h.Node, r.identity.Name, transport.ErrNotKnownYet)
 	}
-	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the data of a node counts, not its --cluster. Give node %q an empty data directory if it is to be part of a new cluster", h.Name, h.Node, len(r.members), r.identity.Name, r.identity.Name)
+	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the data of a node counts, not its --cluster. Give node %q another --data-dir if it is to be part of a new cluster", h.Name, h.Node, len(r.members), r.identity.Name, r.identity.Name)
 }
 
 // isNameTaken reports whether a member or a removed node has a name. Such a node could use
@@ -287,9 +309,9 @@ type peerProcess struct {
 	duplicateSince time.Duration
 }
 
-// processSilenceTimeout is how long a process must leave pings unanswered before another
-// process with the same data may replace it. If its connections have closed, it is
-// replaced at once.
+// processSilenceTimeout is the least time for which a process must leave pings unanswered
+// before another process with the same data may replace it. If its connections have closed,
+// it is replaced at once.
 const processSilenceTimeout = time.Second
 
 // refuseDuplicateProcess refuses a process while another one with the same data is alive.
@@ -308,7 +330,7 @@ func (r *PeerRegistry) refuseDuplicateProcess(now time.Duration, h transport.Hel
 	switch {
 	case p.lastAliveAt > p.duplicateSince:
 		return fmt.Errorf("node %q (raft id %d) runs already, and this process has a copy of its data directory: stop one of the two", h.Name, h.Node)
-	case now-p.lastAliveAt < processSilenceTimeout:
+	case now-p.lastAliveAt < max(processSilenceTimeout, 2*r.electionTimeout):
 		return fmt.Errorf("node %q (raft id %d) answered as another process a moment ago: %w", h.Name, h.Node, transport.ErrNotKnownYet)
 	}
 	return nil

@@ -388,3 +388,55 @@ func TestNodeEndsWhenMostOtherMembersRefuseIt(t *testing.T) {
 		}
 	}
 }
+
+// A hello that may be meant for another node has the commits of another store. It must neither end this node nor
+// hide a real loss.
+func TestMisdirectedHelloSaysNothingAboutCommits(t *testing.T) {
+	r, err := OpenPeerRegistry(memstore.New(), "n2", 2, 20, "c", peers("n1", "n2", "n3"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	certain := transport.Hello{ClusterID: "c", Name: "n1", Node: 1, Boot: 1, StoreID: "x", HeardCommit: 1 << 40, HeardBoot: 7}
+	doubtful := certain
+	doubtful.MayBeMisdirected = true
+	if _, err := r.AcceptPeer(0, doubtful); err != nil {
+		t.Errorf("the commits of another node: %v", err)
+	}
+	if _, err := r.AcceptPeer(0, certain); !errors.As(err, new(*LostCommitsError)) {
+		t.Errorf("a real loss: %v", err)
+	}
+	doubtful.HeardCommit, doubtful.HeardBoot = 0, 0
+	if _, err := r.locatePeer(0, doubtful); err != nil {
+		t.Error(err)
+	}
+	for _, h := range []transport.Hello{doubtful, {ClusterID: "c", Name: "n3", Node: 3, Boot: 3, StoreID: "y"}} {
+		if _, err := r.AcceptPeer(0, h); !errors.Is(err, transport.ErrNotKnownYet) {
+			t.Errorf("%s after the loss: %v", h.Name, err)
+		}
+	}
+}
+
+// A search must take only the addresses of members.
+func TestOnlyMembersAreLocated(t *testing.T) {
+	members := map[NodeID]Peer{1: {Name: "n1", Addr: "a"}, 2: {Name: "n2", Addr: "b", StoreID: "x"}}
+	r, err := OpenPeerRegistry(memstore.New(), "n1", 1, 1, "c", members, map[NodeID]string{3: "n3"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, h := range []transport.Hello{
+		{ClusterID: "d", Name: "n2", Node: 2, StoreID: "x"},
+		{ClusterID: "", Name: "n2", Node: 2, StoreID: "x"},
+		{ClusterID: "c", Name: "n2", Node: 2, StoreID: "y"},
+		{ClusterID: "c", Name: "n3", Node: 3, StoreID: "z"},
+		{ClusterID: "c", Name: "n1", Node: 1, StoreID: r.Hello().StoreID},
+	} {
+		h.PeerListen = "elsewhere"
+		if changed, err := r.locatePeer(0, h); changed || err == nil {
+			t.Errorf("%+v: %v, %v", h, changed, err)
+		}
+	}
+	changed, err := r.locatePeer(0, transport.Hello{ClusterID: "c", Name: "n2", Node: 2, StoreID: "x", PeerListen: "a"})
+	if !changed || err != nil || r.Members()[2].Addr != "a" {
+		t.Errorf("%v, %v, %v", changed, err, r.Members())
+	}
+}

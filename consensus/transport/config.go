@@ -41,33 +41,6 @@ const (
 	chunkBytes = 256 << 10
 )
 
-// These limits are variables, so that tests in real time can raise them. Nothing else changes them.
-var (
-	// Every pingInterval, each side of a link checks whether the other one has sent any
-	// data. After maxSilentTicks checks in a row without data, about an election timeout,
-	// the link is dead. Checks are counted instead of time, so that a process that was
-	// paused does not blame its peers.
-	maxSilentTicks = 4
-	// handshakeTimeout limits the time for connecting, for the exchange of certificates,
-	// and for that of hellos.
-	handshakeTimeout = time.Second
-	// unusedConnTimeout ends a connection on which the client has no stream. Nodes open
-	// one at once.
-	unusedConnTimeout = 5 * time.Second
-)
-
-const (
-	pingInterval = 250 * time.Millisecond
-	// The pause between two attempts to connect grows from minReconnectPause to
-	// maxReconnectPause. If the peer connects to this node, the next attempt starts at
-	// once.
-	minReconnectPause = 20 * time.Millisecond
-	maxReconnectPause = 500 * time.Millisecond
-	// stallTimeout ends the transfer of a snapshot that makes no progress. The time in
-	// which the receiver syncs the snapshot to disk counts too.
-	stallTimeout = 30 * time.Second
-)
-
 // The flow-control windows are large enough for most frames. The window of a connection
 // is larger than that of a stream, so that a stream that is not read does not block the
 // others.
@@ -86,8 +59,14 @@ type Config struct {
 	// an error of that method refuses a stream.
 	Listener net.Listener
 	// PeerAddresses contains the addresses of the other nodes by raft id. An entry for
-	// this node is ignored.
+	// this node is its last known address, where another node may be now.
 	PeerAddresses map[uint64]string
+	// ElectionTimeout is that of the raft groups. Timeouts grow with it; 0 gives the shortest ones.
+	ElectionTimeout time.Duration
+	// OnPeerFound, if set, turns on the search for peers at other addresses than expected. It gets
+	// the Hello of each process that a search finds, or that finds this one, and reports whether
+	// that is a member. It may call SetPeerAddr.
+	OnPeerFound func(Hello) bool
 	// Dialer connects to an address; nil means TCP.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 	// Certificates, if set, encrypt all connections, and prove the names of both nodes.

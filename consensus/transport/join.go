@@ -30,7 +30,8 @@ func (e *RefusedError) Error() string { return "refused by the peer: " + e.Reaso
 // to its cluster (Config.AnswerJoinRequest). It returns a *RefusedError after a refusal.
 // A wrapped ErrUnreachable means that the process was not added; the caller can retry, or
 // ask another address. After a wrapped ErrLinkLost the outcome is unknown. A nil dialer
-// means TCP, and without certificates the connection is not encrypted.
+// means TCP, and without certificates the connection is not encrypted. ctx should have a
+// deadline, because an address may be silent.
 func SendJoinRequest(ctx context.Context, dialer func(ctx context.Context, addr string) (net.Conn, error), certificates *Certificates, addr string, payload []byte) ([]byte, error) {
 	if len(payload) > maxJoinBytes {
 		return nil, ErrTooLarge

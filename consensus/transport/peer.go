@@ -25,7 +25,9 @@ type peer struct {
 	ctx         context.Context // cancelled when the peer is removed or the Transport closes
 	cancel      context.CancelFunc
 	retrySignal chan struct{} // has one token if the next attempt should start at once
+	lastFailure string        // that was logged; only keepConnected uses it
 
+	handshakeTime   atomic.Int64             // duration of the last handshake, or a lower bound
 	activeLink      atomic.Pointer[peerLink] // nil while there is no link
 	triesPlainText  atomic.Bool              // as long as the certificates do not require TLS
 	reportingDrops  atomic.Bool              // a call of PeerUnreachable is queued
@@ -60,21 +62,17 @@ func (p *peer) newClientConn() (*clientConn, error) {
 // keepConnected keeps a link to the peer until the peer is removed.
 func (p *peer) keepConnected() {
 	pause := minReconnectPause
-	told := ""
 	for p.ctx.Err() == nil {
 		wasUp, err := p.connectAndRun()
 		if p.ctx.Err() != nil {
 			return
 		}
 		if wasUp {
-			pause, told = minReconnectPause, ""
+			pause, p.lastFailure = minReconnectPause, ""
 		} else {
 			p.triesPlainText.Store(!p.triesPlainText.Load())
 		}
-		if reason := err.Error(); reason != told {
-			told = reason
-			p.log.Warn().Err(err).Msg("cannot connect to peer")
-		}
+		p.logFailure(err)
 		if refused := (*RefusedError)(nil); errors.As(err, &refused) {
 			p.transport.handler.RefusedByPeer(p.node, refused.Reason)
 		}
@@ -85,6 +83,14 @@ func (p *peer) keepConnected() {
 			pause = minReconnectPause
 		case <-p.ctx.Done():
 		}
+	}
+}
+
+// logFailure logs why there is no link, unless the reason is the same as last time.
+func (p *peer) logFailure(err error) {
+	if reason := err.Error(); reason != p.lastFailure {
+		p.lastFailure = reason
+		p.log.Warn().Err(err).Msg("cannot connect to peer")
 	}
 }
 
@@ -168,7 +174,7 @@ func newClientConn(dialer func(ctx context.Context, addr string) (net.Conn, erro
 		grpc.WithDisableRetry(), // retries would keep copies of sent data
 		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: handshakeTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: grpcConnectTimeout}),
 		grpc.WithStaticStreamWindowSize(streamWindowBytes),
 		grpc.WithStaticConnWindowSize(connWindowBytes),
 		grpc.WithReadBufferSize(socketBufferBytes),

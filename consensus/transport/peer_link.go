@@ -34,27 +34,15 @@ type peerLink struct {
 // connectAndRun connects to the peer and runs the link until it breaks. It returns the
 // cause, and whether the link was ever up.
 func (p *peer) connectAndRun() (wasUp bool, err error) {
-	cc, err := p.newClientConn()
+	c, err := p.connect()
 	if err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithCancelCause(p.ctx)
-	context.AfterFunc(ctx, cc.close)
-	defer cc.close()
-	defer cancel(nil)
-	handshake := time.AfterFunc(handshakeTimeout, func() { cancel(errSilent) })
-	requests, other, err := p.openStream(ctx, cc, methodRequests)
-	if err != nil {
-		return false, err
-	}
-	messages, _, err := p.openStream(ctx, cc, methodMessages)
-	if err != nil {
-		return false, err
-	}
-	handshake.Stop()
+	defer c.close()
+	ctx, cancel, requests, messages := c.ctx, c.cancel, c.requests, c.messages
 
 	l := &peerLink{peer: p, startedAt: time.Now(), messageQueue: &messageQueue{frameQueue: newFrameQueue(maxMessageBytes)}}
-	l.pendingCalls = newPendingCalls(func(pong streamRecord) { l.handlePong(other, pong) })
+	l.pendingCalls = newPendingCalls(func(pong streamRecord) { l.handlePong(c.hello, pong) })
 	p.activeLink.Store(l)
 	p.log.Info().Msg("link to peer is up")
 	var wg sync.WaitGroup
@@ -67,7 +55,7 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 		wg.Go(func() { cancel(carry()) })
 	}
 	l.sendPing()
-	l.watchdog.run(ctx, cancel, l.sendPing)
+	l.watchdog.run(ctx, p.transport.timeouts.silentTicks, cancel, l.sendPing)
 	p.activeLink.Store(nil)
 	wg.Wait()
 	p.countDropped(l.messageQueue.close())
@@ -78,7 +66,9 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 // openStream opens a stream, exchanges hellos, and returns the Hello of the peer.
 func (p *peer) openStream(ctx context.Context, cc *clientConn, method string) (grpc.ClientStream, Hello, error) {
 	var other Hello
-	stream, err := cc.NewStream(ctx, &streamDesc, method)
+	t := p.transport
+	to := addressee{node: p.node, name: t.handler.PeerName(p.node), cluster: t.currentHello().ClusterID}
+	stream, err := cc.NewStream(to.appendTo(ctx), &streamDesc, method)
 	if err == nil {
 		other, err = p.exchangeHellos(stream)
 	}
@@ -92,38 +82,49 @@ func (p *peer) openStream(ctx context.Context, cc *clientConn, method string) (g
 }
 
 func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
-	var h Hello
-	// If the server has ended the stream, SendMsg returns io.EOF, and only RecvMsg
-	// returns the cause.
-	if err := sendFrame(stream, appendHello(nil, p.transport.helloForNode(p.node))); err != nil && err != io.EOF {
-		return h, err
-	}
-	var in incomingFrame
-	err := stream.RecvMsg(&in)
+	t := p.transport
+	own := t.helloForNode(p.node)
+	h, err := t.greet(stream, own)
 	if status.Code(err) == codes.FailedPrecondition {
-		return h, &RefusedError{Reason: status.Convert(err).Message()}
-	}
-	if err == nil {
-		h, err = parseHello(in.data)
-	}
-	if err == nil {
-		err = p.transport.identityOfPeer(stream.Context()).CheckNode(h.Name, h.Node)
+		reason := status.Convert(err).Message()
+		if isAboutAddress(reason) {
+			return h, errOtherCluster
+		}
+		return h, &RefusedError{Reason: reason}
 	}
 	if err != nil {
 		return h, err
 	}
-	if h.Node != p.node {
-		err = fmt.Errorf("expected node %d at this address, found node %d, %q", p.node, h.Node, h.Name)
-	} else {
-		err = p.transport.handler.AcceptPeer(h)
+	// A server of an earlier release does not check the addressee.
+	if err := (addressee{node: p.node, cluster: own.ClusterID}).check(h); err != nil {
+		return h, fmt.Errorf("%w: node %q (raft id %d)", err, h.Name, h.Node)
 	}
-	if err != nil {
+	if err := t.handler.AcceptPeer(h); err != nil {
 		if !errors.Is(err, ErrNotKnownYet) {
 			sendRefusal(stream, err)
 		}
 		return h, fmt.Errorf("refused the peer: %w", err)
 	}
 	return h, nil
+}
+
+// greet sends a Hello and returns the server's. If the server has a certificate, its Hello must
+// name the node for which that stands.
+func (t *Transport) greet(stream grpc.ClientStream, own Hello) (Hello, error) {
+	// If the server has ended the stream, SendMsg returns io.EOF, and only RecvMsg
+	// returns the cause.
+	if err := sendFrame(stream, appendHello(nil, own)); err != nil && err != io.EOF {
+		return Hello{}, err
+	}
+	var in incomingFrame
+	if err := stream.RecvMsg(&in); err != nil {
+		return Hello{}, err
+	}
+	h, err := parseHello(in.data)
+	if err != nil {
+		return Hello{}, err
+	}
+	return h, t.identityOfPeer(stream.Context()).CheckNode(h.Name, h.Node)
 }
 
 // sendRefusal sends the peer the reason of the refusal, and waits until the peer ends the
@@ -214,7 +215,7 @@ func (w *watchdog) noteActivity() { w.heardSinceTick.Store(true) }
 
 // run ends the work of ctx when the other side is dead, and returns when it has ended. It calls
 // onTick every pingInterval.
-func (w *watchdog) run(ctx context.Context, end context.CancelCauseFunc, onTick func()) {
+func (w *watchdog) run(ctx context.Context, maxSilent int, end context.CancelCauseFunc, onTick func()) {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	for {
@@ -222,7 +223,7 @@ func (w *watchdog) run(ctx context.Context, end context.CancelCauseFunc, onTick 
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			if w.tick() {
+			if w.tick(maxSilent) {
 				end(errSilent)
 				return
 			}
@@ -232,11 +233,11 @@ func (w *watchdog) run(ctx context.Context, end context.CancelCauseFunc, onTick 
 }
 
 // tick is called every pingInterval, and reports whether the other side is dead.
-func (w *watchdog) tick() (dead bool) {
+func (w *watchdog) tick(maxSilent int) (dead bool) {
 	if w.heardSinceTick.Swap(false) {
 		w.silentTicks = 0
 		return false
 	}
 	w.silentTicks++
-	return w.silentTicks >= maxSilentTicks
+	return w.silentTicks >= maxSilent
 }

@@ -102,23 +102,10 @@ func TestRefusedByTheClient(t *testing.T) {
 	})
 }
 
-// If two addresses were exchanged by mistake, a node must not receive the messages of
-// another node.
-func TestWrongNodeAtAddress(t *testing.T) {
-	h := &fakeHandler{receiveMessages: func(uint64, []GroupMessage) { t.Error("messages for another node") }}
-	told := tellPeers(h)
-	cfgs := configs(t, loopback{}, 2)
-	cfgs[1].PeerAddresses = nil
-	startNode(t, cfgs[1], h)
-	cfgs[0].PeerAddresses = map[uint64]string{3: cfgs[1].Listener.Addr().String()}
-	one := startNode(t, cfgs[0], &fakeHandler{})
-	expect(t, told, `refused by 1: expected node 3 at this address, found node 2, "n2"`)
-	one.SendMessages(3, numbered(1, 1))
-}
-
 func TestSelfMayChange(t *testing.T) {
 	cfgs := configs(t, loopback{}, 2)
 	cfgs[0].PeerAddresses, cfgs[1].PeerAddresses = nil, nil
+	cfgs[0].LocalHello.ClusterID, cfgs[1].LocalHello.ClusterID = "", "known now"
 	met := make(chan Hello, 10)
 	one := startNode(t, cfgs[0], &fakeHandler{})
 	startNode(t, cfgs[1], &fakeHandler{peerUp: func(h Hello) { met <- h }})
@@ -151,17 +138,17 @@ func TestWatchdog(t *testing.T) {
 	useRealLimits(t)
 	var w watchdog
 	for range maxSilentTicks - 1 {
-		if w.tick() {
+		if w.tick(maxSilentTicks) {
 			t.Fatal("dead too early")
 		}
 	}
 	w.noteActivity()
 	for i := range maxSilentTicks {
-		if w.tick() {
+		if w.tick(maxSilentTicks) {
 			t.Fatalf("dead %d ticks after a sign of life", i)
 		}
 	}
-	if !w.tick() {
+	if !w.tick(maxSilentTicks) {
 		t.Error("alive without a sign of life")
 	}
 }

@@ -49,7 +49,9 @@ func (t *Transport) serveRequests(stream grpc.ServerStream, from Hello) error {
 			t.connectionCounter.streamClosed(from)
 		}
 	})
-	s.watchdog.run(ctx, end, func() {})
+	// The first ping arrives only after two round trips, because the client opens its other stream first.
+	s.watchdog.silentTicks = -t.timeouts.silentTicks
+	s.watchdog.run(ctx, t.timeouts.silentTicks, end, func() {})
 	return status.Error(codes.Aborted, context.Cause(ctx).Error())
 }
 
@@ -69,7 +71,9 @@ func (s *requestSession) receiveRequests(stream grpc.ServerStream) (up bool, err
 				return up, err
 			}
 			if r.kind == kindRefuse {
-				s.transport.handler.RefusedByPeer(s.clientHello.Node, string(r.payload))
+				if reason := string(r.payload); !isAboutAddress(reason) {
+					s.transport.handler.RefusedByPeer(s.clientHello.Node, reason)
+				}
 				return up, errPeerClosed
 			}
 			if !up {

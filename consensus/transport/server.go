@@ -26,12 +26,14 @@ const (
 	// methodJoin exchanges no hellos, because the client has no raft id yet. Each side
 	// sends one frame.
 	methodJoin = "/" + serviceName + "/Join"
+	// methodLocate exchanges hellos and nothing else (searchPeers). Earlier releases lack it.
+	methodLocate = "/" + serviceName + "/Locate"
 )
 
 var streamDesc = grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
 
 func newGRPCServer(t *Transport) *grpc.Server {
-	maxSilence := time.Duration(maxSilentTicks) * pingInterval
+	maxSilence := time.Duration(t.timeouts.silentTicks) * pingInterval
 	s := grpc.NewServer(
 		grpc.ForceServerCodecV2(rawCodec{}),
 		grpc.MaxRecvMsgSize(maxFrameBytes),
@@ -41,19 +43,23 @@ func newGRPCServer(t *Transport) *grpc.Server {
 		grpc.ReadBufferSize(socketBufferBytes),
 		grpc.WriteBufferSize(socketBufferBytes),
 		grpc.Creds(&inboundCredentials{credentials.NewTLS(t.cfg.Certificates.serverConfig()), t.cfg.Certificates, t.refusals}),
-		grpc.ConnectionTimeout(handshakeTimeout),
+		grpc.ConnectionTimeout(t.timeouts.handshake),
 		grpc.MaxConcurrentStreams(maxStreamsPerConn),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		// Pings detect a dead link only on request streams. These keepalives also end
 		// other streams of a dead peer, such as an incomplete snapshot.
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			Time: maxSilence, Timeout: maxSilence, MaxConnectionIdle: unusedConnTimeout,
+			Time: maxSilence, Timeout: maxSilence, MaxConnectionIdle: t.timeouts.unusedConn,
 		}),
 		grpc.WaitForHandlers(true))
 	stream := func(name string, serve func(grpc.ServerStream, Hello) error) grpc.StreamDesc {
 		d := streamDesc
 		d.StreamName = name
 		d.Handler = func(_ any, stream grpc.ServerStream) error {
+			to := addresseeOf(stream)
+			if err := t.checkAddressee(stream, to); err != nil {
+				return err
+			}
 			if err := t.checkSource(stream, false); err != nil {
 				return err
 			}
@@ -61,6 +67,12 @@ func newGRPCServer(t *Transport) *grpc.Server {
 			if err != nil {
 				return err
 			}
+			if err := t.checkAddressee(stream, addressee{cluster: h.ClusterID}); err != nil {
+				return err
+			}
+			// A client of an earlier release names no addressee. But it opens the message stream only
+			// after the request stream has shown who is here, and uses neither before both are open.
+			h.MayBeMisdirected = to.node != t.currentHello().Node && name != "Messages"
 			// RemovePeer closes the connections of a node. So the connection gets its node before
 			// the check: if the node is removed at the same time, one of the two finds it.
 			if c := connectionOf(stream); !c.node.CompareAndSwap(0, h.Node) && c.node.Load() != h.Node {
@@ -75,6 +87,8 @@ func newGRPCServer(t *Transport) *grpc.Server {
 	}
 	join := streamDesc
 	join.StreamName, join.Handler = "Join", t.serveJoin
+	locate := streamDesc
+	locate.StreamName, locate.Handler = "Locate", t.serveLocate
 	s.RegisterService(&grpc.ServiceDesc{
 		ServiceName: serviceName,
 		HandlerType: (*any)(nil),
@@ -83,6 +97,7 @@ func newGRPCServer(t *Transport) *grpc.Server {
 			stream("Requests", t.serveRequests),
 			stream("Snapshot", t.serveSnapshot),
 			join,
+			locate,
 		},
 	}, t)
 	return s
@@ -114,7 +129,7 @@ func (t *Transport) receiveFirstFrame(stream grpc.ServerStream) ([]byte, error) 
 	select {
 	case err := <-received:
 		return in.data, err
-	case <-time.After(handshakeTimeout):
+	case <-time.After(t.timeouts.handshake):
 		return nil, t.refuse(stream, codes.Aborted, errNoFirstFrame)
 	}
 }

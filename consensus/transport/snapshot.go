@@ -25,14 +25,18 @@ func (p *peer) sendSnapshot(h SnapshotHeader, r io.Reader) error {
 	context.AfterFunc(ctx, cc.close)
 	defer cc.close()
 	defer cancel(nil)
-	stall := time.AfterFunc(handshakeTimeout, func() { cancel(errStalled) })
+	limit, stallLimit := p.snapshotHandshakeLimit(), p.transport.timeouts.stall
+	stall := time.AfterFunc(limit, func() { cancel(errStalled) })
 	defer stall.Stop()
 	stream, _, err := p.openStream(ctx, cc, methodSnapshots)
+	if errors.Is(err, errStalled) {
+		p.handshakeTime.Store(int64(limit)) // the next attempt gets twice as long
+	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
-	stall.Reset(stallTimeout)
-	err = sendChunks(stream, h, r, func() { stall.Reset(stallTimeout) })
+	stall.Reset(stallLimit)
+	err = sendChunks(stream, h, r, func() { stall.Reset(stallLimit) })
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return cause
 	}

@@ -33,6 +33,7 @@ import (
 // Transport contains the links between this node and its peers.
 type Transport struct {
 	cfg               Config
+	timeouts          timeouts
 	handler           Handler
 	grpcServer        *grpc.Server
 	connectionCounter *connectionCounter
@@ -53,8 +54,10 @@ type Transport struct {
 // New returns a Transport that neither accepts nor opens connections before Start.
 func New(cfg Config, h Handler) *Transport {
 	cfg.Certificates = cmp.Or(cfg.Certificates, NewIssuedCertificates())
+	cfg.PeerAddresses = maps.Clone(cfg.PeerAddresses)
 	t := &Transport{
 		cfg:               cfg,
+		timeouts:          newTimeouts(cfg.ElectionTimeout),
 		handler:           h,
 		connectionCounter: &connectionCounter{handler: h, streamsByBoot: make(map[uint64]int)},
 		joinSlots:         make(chan struct{}, maxConcurrentJoins),
@@ -79,6 +82,9 @@ func (t *Transport) Start() {
 	}
 	t.started = true
 	t.wg.Go(t.acceptConnections)
+	if t.cfg.OnPeerFound != nil {
+		t.wg.Go(t.searchPeers)
+	}
 	for _, p := range t.peers {
 		t.wg.Go(p.keepConnected)
 	}

@@ -221,6 +221,9 @@ type Hello struct {
 	// HeardCommit and HeardBoot identify the last commit of the receiver's store that the
 	// sender knows (Handler.LastHeardCommit); 0 if it knows none.
 	HeardCommit, HeardBoot uint64
+	// MayBeMisdirected is not sent. The receiver sets it if the Hello may be meant for another
+	// node, so that HeardCommit and HeardBoot may be those of another store.
+	MayBeMisdirected bool
 }
 
 // maxHelloBytes limits the Hello of a process that was not accepted yet.

@@ -1,0 +1,87 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// Any process can be at the address of a node: another member, a removed one, or a node of another cluster. A Hello
+// that is meant for another node says nothing about the process that receives it, and that process's opinion says
+// nothing about the sender. So a client names its addressee in the headers of each stream, and a server that is
+// someone else responds with codes.NotFound. That is no refusal: the client retries, as if nobody were there.
+// Earlier releases neither send nor read these headers.
+const (
+	headerToNode    = "lockd-to-node"
+	headerToName    = "lockd-to-name-bin"
+	headerToCluster = "lockd-to-cluster-bin"
+)
+
+var (
+	errOtherNode    = errors.New("another node has this address now")
+	errOtherCluster = errors.New("a node of another cluster has this address now")
+)
+
+// addressee is the node that a client wants to reach. The client may not know its name or its cluster.
+type addressee struct {
+	node          uint64
+	name, cluster string
+}
+
+func (a addressee) appendTo(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx,
+		headerToNode, strconv.FormatUint(a.node, 10), headerToName, a.name, headerToCluster, a.cluster)
+}
+
+// addresseeOf returns the zero value if the client has named none.
+func addresseeOf(stream grpc.ServerStream) addressee {
+	header := func(key string) string {
+		return strings.Join(metadata.ValueFromIncomingContext(stream.Context(), key), "")
+	}
+	node, err := strconv.ParseUint(header(headerToNode), 10, 64)
+	if err != nil {
+		return addressee{}
+	}
+	return addressee{node: node, name: header(headerToName), cluster: header(headerToCluster)}
+}
+
+// check returns an error if the process that h describes is not the addressee.
+func (a addressee) check(h Hello) error {
+	switch {
+	case a.cluster != "" && h.ClusterID != "" && a.cluster != h.ClusterID:
+		return errOtherCluster
+	case a.name != "" && a.name != h.Name:
+		return errOtherNode
+	case a.cluster == "" && a.name != "":
+		// The first nodes of a cluster compute raft ids from their flags. If they disagree, they must be told.
+		return nil
+	case a.node != 0 && a.node != h.Node:
+		return errOtherNode
+	}
+	return nil
+}
+
+// checkAddressee returns the error that ends a stream if it is meant for another node.
+func (t *Transport) checkAddressee(stream grpc.ServerStream, to addressee) error {
+	switch err := to.check(t.currentHello()); {
+	case err == nil:
+		return nil
+	case errors.Is(err, errOtherCluster):
+		return t.refuse(stream, codes.NotFound, err)
+	default:
+		return status.Error(codes.NotFound, err.Error())
+	}
+}
+
+// isAboutAddress reports whether a refusal of an earlier release only means that it has met another process than it
+// expected. The texts are those of v0.2.0.
+func isAboutAddress(reason string) bool {
+	return strings.HasPrefix(reason, "expected node ") ||
+		strings.HasSuffix(reason, "give one of them the other's --cluster, or an empty data directory")
+}

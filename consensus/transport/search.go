@@ -1,0 +1,118 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+)
+
+// A node that has moved tells its new address to the peers that it dials. That fails if the peers have moved too, as
+// when two nodes swap addresses and each dials itself. So while a peer is missing, a node also asks who is at each
+// address that it knows and has no link to, including its own former one. The two processes only exchange their
+// addresses. They never refuse each other here, and links are opened as usual.
+
+// maxSearchBackoff is the longest pause between two searches, as a multiple of the first.
+const maxSearchBackoff = 8
+
+var errNotFellowMember = errors.New("the process is not a member of this node's cluster")
+
+// searchPeers looks for missing peers until the Transport closes.
+func (t *Transport) searchPeers() {
+	pause := t.timeouts.handshake
+	for round := 0; ; round++ {
+		select {
+		case <-t.ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		addrs := t.addressesToSearch()
+		if len(addrs) == 0 {
+			pause = t.timeouts.handshake
+			continue
+		}
+		pause = min(2*pause, maxSearchBackoff*t.timeouts.handshake)
+		var probes sync.WaitGroup
+		for _, addr := range addrs {
+			probes.Go(func() {
+				// While a cluster gets its first certificates, TLS and plain text take turns.
+				if err := t.probeAddress(addr, pause, round%2 == 1); err != nil {
+					t.cfg.Logger.Debug().Err(err).Str("addr", addr).Msg("found no peer at a known address")
+				}
+			})
+		}
+		probes.Wait()
+	}
+}
+
+// addressesToSearch returns none if all peers are connected.
+func (t *Transport) addressesToSearch() []string {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	var missing []string
+	taken := map[string]bool{"": true, t.localHello.PeerListen: true}
+	for _, p := range t.peers {
+		if p.activeLink.Load() == nil {
+			missing = append(missing, p.addr)
+		} else {
+			taken[p.addr] = true
+		}
+	}
+	if len(missing) == 0 || t.localHello.ClusterID == "" {
+		return nil
+	}
+	addrs := slices.AppendSeq(missing, maps.Values(t.cfg.PeerAddresses))
+	slices.Sort(addrs)
+	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return taken[addr] })
+}
+
+// probeAddress exchanges hellos with whichever node is at an address.
+func (t *Transport) probeAddress(addr string, limit time.Duration, triesPlainText bool) error {
+	creds := clientCredentials(t.cfg.Certificates, "", 0)
+	if triesPlainText && t.cfg.Certificates.isOptional() {
+		creds = insecure.NewCredentials()
+	}
+	cc, err := newClientConn(t.cfg.Dialer, addr, creds)
+	if err != nil {
+		return err
+	}
+	defer cc.close()
+	ctx, cancel := context.WithTimeout(t.ctx, limit)
+	defer cancel()
+	defer context.AfterFunc(ctx, cc.close)()
+	stream, err := cc.NewStream(ctx, &streamDesc, methodLocate)
+	if err != nil {
+		return plainError(err)
+	}
+	h, err := t.greet(stream, t.currentHello())
+	if err != nil {
+		return plainError(err)
+	}
+	if !t.cfg.OnPeerFound(h) {
+		return fmt.Errorf("node %q: %w", h.Name, errNotFellowMember)
+	}
+	return nil
+}
+
+// serveLocate is the other side of probeAddress. Only members learn who is here.
+func (t *Transport) serveLocate(_ any, stream grpc.ServerStream) error {
+	if err := t.checkSource(stream, false); err != nil {
+		return err
+	}
+	h, err := t.receiveClientHello(stream)
+	if err != nil {
+		return err
+	}
+	if t.cfg.OnPeerFound == nil || !t.cfg.OnPeerFound(h) {
+		return status.Error(codes.NotFound, errNotFellowMember.Error())
+	}
+	return sendFrame(stream, appendHello(nil, t.currentHello()))
+}
