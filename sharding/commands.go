@@ -40,14 +40,18 @@ func scattered(ring *ring.Ring, a *leasepb.Acquire) bool {
 	})
 }
 
-// lookWithin is how long inTheWay may read.
-const lookWithin = 500 * time.Millisecond
+// lookWithin is how long inTheWay may read. On a slow network it gets up to maxLookTime, which
+// still fits between routing.AnswerTimeout and the limit of R13.
+const (
+	lookWithin  = 500 * time.Millisecond
+	maxLookTime = 1400 * time.Millisecond
+)
 
 // inTheWay reads the locks that keep a transaction from being granted when its wait is
 // over. The coordinator knows them only as they were when a group last refused the
 // transaction. Locks that cannot be read in time are left out.
 func (r *Router) inTheWay(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
-	ctx, cancel := context.WithTimeout(ctx, lookWithin)
+	ctx, cancel := context.WithTimeout(ctx, min(r.core.ScaleTimeout(lookWithin), maxLookTime))
 	defer cancel()
 	views := mapParallel(a.Locks, func(l *leasepb.LockRequest) *leasepb.LockView {
 		q := &shardpb.LockQuery{Namespace: l.Namespace, Lock: l.Lock, Lease: a.Lease}

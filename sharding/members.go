@@ -54,7 +54,7 @@ func checkSameCluster(stored, given []routing.Member) error {
 	if len(given) == 1 || common > 1 {
 		return nil
 	}
-	return fmt.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was started first, or give it an empty data directory", memberNames(stored), memberNames(given))
+	return fmt.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was started first, or give it another --data-dir", memberNames(stored), memberNames(given))
 }
 
 func memberNames(members []routing.Member) string {
@@ -69,6 +69,9 @@ func memberNames(members []routing.Member) string {
 // withGivenAddresses returns the members with their given addresses, if there are any. All
 // nodes may have got new addresses while they were down.
 func withGivenAddresses(members, given []routing.Member) []routing.Member {
+	if len(given) == 1 {
+		return members // given has only this node. Its stored address is where another node may be now.
+	}
 	members = slices.Clone(members)
 	for i := range members {
 		for _, g := range given {

@@ -123,7 +123,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	i := slices.IndexFunc(members, func(m routing.Member) bool { return m.Name == cfg.Name })
 	if i < 0 {
-		return nil, fmt.Errorf("the data is of a cluster that has no node %q: start the node under its own name, or give it an empty directory", cfg.Name)
+		return nil, fmt.Errorf("the data is of a cluster that has no node %q: start the node under its own name, or give it another --data-dir", cfg.Name)
 	}
 	data, err := storage.LoadDataFormat(cfg.Store)
 	if err != nil {
@@ -161,6 +161,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core := NewCore(CoreConfig{
 		Requests: routing.Config{
 			Self: members[i].ID, Boot: boot, Now: func() time.Duration { return time.Since(began) }, AfterFunc: afterFunc, WallClock: time.Now, RandomSource: rand.Reader, Quotas: cfg.Quotas,
+			ElectionTimeout: cfg.ElectionTimeout,
 		},
 		DataGroups: dataGroups, SystemGroup: systemGroup, AdoptedIndex: adopted,
 	})

@@ -49,7 +49,7 @@ func TestDataOfAnotherClusterIsRefused(t *testing.T) {
 	if code := c.Nodes[0].AwaitExit(proc.Patience); code <= 0 {
 		t.Errorf("exit code %d", code)
 	}
-	if len(c.Nodes[0].OutputLines("give it an empty data directory")) == 0 {
+	if len(c.Nodes[0].OutputLines("give it another --data-dir")) == 0 {
 		t.Errorf("the log does not say what to do: %s", c.Nodes[0].OutputTail())
 	}
 }
