@@ -44,7 +44,10 @@ const (
 // that are up. The result depends only on the arguments.
 func Place(present Placement, hosts []Host, replicas int) Placement {
 	p := &placer{hosts: hosts, wanted: make(Placement), load: make(map[uint64]int)}
-	p.groups = slices.Sorted(maps.Keys(present))
+	p.groups, p.states = slices.Sorted(maps.Keys(present)), make(map[uint64]HostState)
+	for _, h := range hosts {
+		p.states[h.Node] = h.State
+	}
 	for _, state := range []HostState{HostUp, HostDown} {
 		p.keepReplicas(present, state, replicas)
 	}
@@ -52,6 +55,7 @@ func Place(present Placement, hosts []Host, replicas int) Placement {
 	p.keepReplicas(present, HostDraining, replicas)
 	p.keepReplicas(present, HostReplaceable, replicas)
 	p.fillGroups(HostDraining, replicas)
+	p.listMovableReplicas()
 	for p.rebalanceOneReplica() {
 	}
 	for _, g := range p.groups {
@@ -66,6 +70,9 @@ type placer struct {
 	groups []uint64
 	wanted Placement
 	load   map[uint64]int // replicas of each node
+	states map[uint64]HostState
+	// movable has, for each node, the healthy groups that have a replica there.
+	movable map[uint64][]uint64
 }
 
 func (p *placer) addReplica(group, node uint64) {
@@ -98,7 +105,19 @@ func (p *placer) fillGroups(state HostState, replicas int) {
 }
 
 func (p *placer) hasState(node uint64, state HostState) bool {
-	return slices.ContainsFunc(p.hosts, func(h Host) bool { return h.Node == node && h.State == state })
+	actual, isHost := p.states[node]
+	return isHost && actual == state
+}
+
+func (p *placer) listMovableReplicas() {
+	p.movable = make(map[uint64][]uint64)
+	for _, g := range p.groups {
+		if p.isHealthy(g) {
+			for _, n := range p.wanted[g] {
+				p.movable[n] = append(p.movable[n], g)
+			}
+		}
+	}
 }
 
 // rebalanceOneReplica moves one replica from a node with many replicas to one with few. It
@@ -109,17 +128,20 @@ func (p *placer) rebalanceOneReplica() bool {
 	for _, to := range byLoad {
 		for i := len(byLoad) - 1; i >= 0 && p.compareLoads(byLoad[i], 0, to, 1) > 0; i-- {
 			from := byLoad[i]
-			var moves []uint64 // that could move
-			for _, g := range p.groups {
-				if slices.Contains(p.wanted[g], from.Node) && !slices.Contains(p.wanted[g], to.Node) && p.isHealthy(g) {
-					moves = append(moves, g)
+			// Of several groups, rendezvous hashing selects the one for the receiving node.
+			best, bestScore := -1, uint64(0)
+			for at, g := range p.movable[from.Node] {
+				score := rendezvousScore(g, to.Node)
+				if (best < 0 || score > bestScore) && !slices.Contains(p.wanted[g], to.Node) {
+					best, bestScore = at, score
 				}
 			}
-			if len(moves) == 0 {
+			if best < 0 {
 				continue
 			}
-			// Of several groups, rendezvous hashing selects the one for the receiving node.
-			g := slices.MaxFunc(moves, func(a, b uint64) int { return cmp.Compare(rendezvousScore(a, to.Node), rendezvousScore(b, to.Node)) })
+			g := p.movable[from.Node][best]
+			p.movable[from.Node] = slices.Delete(p.movable[from.Node], best, best+1)
+			p.movable[to.Node] = append(p.movable[to.Node], g)
 			p.wanted[g][slices.Index(p.wanted[g], from.Node)] = to.Node
 			p.load[from.Node]--
 			p.load[to.Node]++

@@ -116,6 +116,25 @@ func (r *Ring) GroupRanges(group consensus.GroupID) (ranges []*leasepb.HashRange
 	return ranges
 }
 
+// OwnedParts returns the parts of ranges that belong to a group. The ranges must be disjoint and ascending.
+func (r *Ring) OwnedParts(ranges []*leasepb.HashRange, group consensus.GroupID) (parts []*leasepb.HashRange) {
+	byLastHash := func(a Segment, hash uint64) int { return cmp.Compare(a.LastHash, hash) }
+	for _, x := range ranges {
+		i, _ := slices.BinarySearchFunc(r.segments, x.First, byLastHash)
+		first := x.First
+		for _, a := range r.segments[i:] {
+			if a.Group == group {
+				parts = append(parts, &leasepb.HashRange{First: first, Last: min(a.LastHash, x.Last)})
+			}
+			if a.LastHash >= x.Last {
+				break
+			}
+			first = a.LastHash + 1
+		}
+	}
+	return parts
+}
+
 // WithRanges returns a ring on which the ranges belong to group. The ranges must be
 // disjoint and ascending.
 func (r *Ring) WithRanges(ranges []*leasepb.HashRange, group consensus.GroupID) *Ring {
