@@ -171,6 +171,17 @@ func (s *StateMachine) currentChange() *shardpb.Change {
 	return find(s.State.Changes, func(c *shardpb.Change) bool { return !IsFinished(c) && (ChangesReplicas(c) || !isClosed) })
 }
 
+// runningReplicaChange returns the change of replicas that has started, or nil. It need not be the current change.
+func (s *StateMachine) runningReplicaChange() *shardpb.Change {
+	return find(s.State.Changes, func(c *shardpb.Change) bool {
+		return c.State == shardpb.ChangeState_CHANGE_RUNNING && ChangesReplicas(c)
+	})
+}
+
+// concurrentChangesFormat is the first format whose log knows that steps run concurrently: moves between different
+// groups are open together, and a placement counts for a change that has passed another.
+const concurrentChangesFormat = 6
+
 // IsFinished tells whether a change has ended, in whatever way.
 func IsFinished(c *shardpb.Change) bool {
 	return c.State != shardpb.ChangeState_CHANGE_QUEUED && c.State != shardpb.ChangeState_CHANGE_RUNNING
@@ -258,10 +269,18 @@ func (s *StateMachine) dropGroup(id uint64) *shardpb.SystemApplied {
 	return &shardpb.SystemApplied{}
 }
 
-// openMove opens a move (R1). Only one move is open at a time.
+// blocksMove reports whether a move keeps another one, between two groups, from being opened. A group takes part in
+// one move at a time, so it sees the moves in the order of their numbers (R1, R23).
+func (s *StateMachine) blocksMove(m *shardpb.Move, from, to uint64) bool {
+	sharesGroup := m.From == from || m.From == to || m.To == from || m.To == to
+	return sharesGroup || s.State.Format < concurrentChangesFormat
+}
+
+// openMove opens a move (R1).
 func (s *StateMachine) openMove(index uint64, m *shardpb.Move) *shardpb.SystemApplied {
 	c := s.currentChange()
-	if c == nil || c.Id != m.GetChange() || len(s.State.Moves) > 0 || s.findGroup(m.From) == nil || s.findGroup(m.To) == nil {
+	isBlocked := slices.ContainsFunc(s.State.Moves, func(o *shardpb.Move) bool { return s.blocksMove(o, m.From, m.To) })
+	if c == nil || c.Id != m.GetChange() || isBlocked || s.findGroup(m.From) == nil || s.findGroup(m.To) == nil {
 		return refusedResult("", "another move is open, or the change or a group of the move does not exist")
 	}
 	if s.waitingPause() != nil {

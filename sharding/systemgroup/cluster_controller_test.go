@@ -496,7 +496,7 @@ func TestMovesAreBounded(t *testing.T) {
 	last, moves, moved := uint64(0), 0, uint64(0)
 	c.each = func() {
 		for _, m := range c.sys.State.Moves {
-			if records := c.sys.controller.moveRecords; m.Number != last {
+			if records := c.sys.controller.rangePlan.movers[0].records; m.Number != last {
 				last, moves, moved = m.Number, moves+1, moved+records
 				if records > maxRecordsPerMove {
 					t.Errorf("move %d has %d records of %d namespaces", m.Number, records, m.Namespaces)

@@ -16,18 +16,19 @@ func TestLeadersAreBalanced(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		groups []ledGroup
-		want   leaderTransfer
+		want   []leaderTransfer
 	}{
-		"one more is even":           {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3), group(4, 3, 1, 2)}, leaderTransfer{}},
-		"two more":                   {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3)}, leaderTransfer{1, 3}},
-		"the only one to get it":     {[]ledGroup{group(1, 1, 2), group(2, 1, 2), group(3, 1, 2)}, leaderTransfer{1, 2}},
-		"the others have not it all": {[]ledGroup{group(1, 1), group(2, 1)}, leaderTransfer{}},
+		"one more is even":           {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3), group(4, 3, 1, 2)}, nil},
+		"two more":                   {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3)}, []leaderTransfer{{1, 3}}},
+		"the only one to get it":     {[]ledGroup{group(1, 1, 2), group(2, 1, 2), group(3, 1, 2)}, []leaderTransfer{{1, 2}}},
+		"the others have not it all": {[]ledGroup{group(1, 1), group(2, 1)}, nil},
 	} {
-		if got := planTransfer(c.groups, func(uint64) bool { return true }); got != c.want {
+		if got := planTransfers(c.groups, func(leaderTransfer) bool { return true }); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
-	if got := planTransfer([]ledGroup{group(1, 1, 2), group(2, 1, 2)}, func(n uint64) bool { return n != 2 }); got != (leaderTransfer{}) {
+	isAllowed := func(t leaderTransfer) bool { return t.to != 2 }
+	if got := planTransfers([]ledGroup{group(1, 1, 2), group(2, 1, 2)}, isAllowed); got != nil {
 		t.Errorf("a drained node gets a leadership: %v", got)
 	}
 }

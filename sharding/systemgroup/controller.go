@@ -2,93 +2,92 @@ package systemgroup
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"lockd/consensus"
-	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// The cluster controller carries out the changes that operators request, one at a time.
-// It runs at the leader of the system group, and finds each step by comparing the log
-// with the goal of the change. A step may be repeated, so a new leader continues where
-// the old one stopped.
+// The cluster controller carries out the changes that operators request, in their order. It runs at the leader of
+// the system group, and finds each step by comparing the log with the goal of the change. A step may be repeated, so
+// a new leader continues where the old one stopped.
 //
-// A change of the groups is a list of moves, in an order that follows from the rings
-// before and after the change. A move from group A to group B (R1) is
-//
-//	OpenMove   system log   gives the move its number
-//	Freeze     A            A no longer serves the ranges
-//	Import     B            in chunks, into a staging area
-//	EndMove    system log   committed; it cannot be cancelled any more
-//	Activate   B            B serves the ranges
-//	Purge      A            A deletes them
-//	EndMove    system log   closed
-//
-// If there is no progress before the commit, EndMove cancels the move, A thaws the
-// ranges, and B discards its copy.
+// The steps of different groups run concurrently, each group or move with a worker of its own. A change of the
+// replicas can also run beside a change of the groups (see runnableChanges).
 
-const (
-	// maxRangesPerMove and maxRecordsPerMove limit a move, because its two groups serve
-	// no requests while they export and import the records, some microseconds for each. A
-	// single namespace may have more.
-	maxRangesPerMove  = 64
-	maxRecordsPerMove = 2000
-	// freezeTimeout is how long an open move may take for a step before it is cancelled.
-	// freezeTimeoutPerRecord is added for each record, or a large move would always be
-	// cancelled.
-	freezeTimeout          = time.Second
-	freezeTimeoutPerRecord = 20 * time.Microsecond
-	// controllerStepTimeout limits the time in which a group must carry out a step.
-	controllerStepTimeout = 3 * time.Second
-	controllerRetryPause  = 200 * time.Millisecond
-)
+// stalledAfter is the time without progress after which a change of the groups lets changes of replicas pass.
+const stalledAfter = 10 * time.Second
 
-// clusterController belongs to the system group's goroutine. It has one step in progress
-// at most.
+// clusterController belongs to the system group's goroutine.
 type clusterController struct {
-	system        *StateMachine
-	now           time.Duration
-	stepPending   bool          // a proposal or a request has no answer yet
-	retryAt       time.Duration // when to continue after a failure; 0: at once
-	cancelRequest func()        // cancels the open request; may be nil
-	stopped       bool
-	proposals     []consensus.Proposal
+	system       *StateMachine
+	now          time.Duration
+	wakeAt       time.Duration     // the earliest end of a pause in this turn; 0: none
+	openRequests map[uint64]func() // their cancel functions, by number
+	lastRequest  uint64
+	stopped      bool
+	proposals    []consensus.Proposal
 
-	moveProgress       moveProgress
-	moveRecords        uint64 // records of the move that was opened last
-	schedulerProgress  schedulerProgress
+	// groupChanger and replicaChanger start and end the two kinds of changes.
+	groupChanger, replicaChanger, inspector, lostLeasesEnder worker
+
+	groupProgress      groupProgress
+	rangePlan          rangePlan
+	replicaPlan        replicaPlan
 	lostLeasesProgress lostLeasesProgress
 	retireDeadline     time.Duration // when a retired node leaves the system group at the latest
 
 	liveness  *liveness
 	repairAt  time.Duration // when to look next whether a node needs a repair
 	inspectAt time.Duration // when the groups are inspected next
-	balanceAt time.Duration // when the cluster will have been calm for long enough to balance leaders
+	balancer  leaderBalancer
+}
+
+// groupProgress tells since when a change of the groups has left the ring at one epoch.
+type groupProgress struct {
+	changeID, epoch uint64
+	since           time.Duration
 }
 
 func newClusterController(s *StateMachine, now time.Duration) *clusterController {
-	return &clusterController{system: s, liveness: newLiveness(now, s.requests.Self), inspectAt: now + inspectionPause, balanceAt: now + s.config.BalanceAfter}
+	o := &clusterController{
+		system: s, openRequests: make(map[uint64]func()),
+		liveness: newLiveness(now, s.requests.Self, s.requests.ScaleTimeout), inspectAt: now + inspectionPause,
+		balancer: leaderBalancer{calmSince: now},
+	}
+	for _, w := range []*worker{&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder} {
+		w.clusterController = o
+	}
+	o.replicaPlan.systemJob = o.newReplicaJob(uint64(routing.SystemGroup))
+	o.replicaPlan.snapshotsOfNode = make(map[uint64]int)
+	return o
 }
 
 // stop ends the controller with its leadership. Later answers are ignored.
 func (o *clusterController) stop() {
 	o.stopped = true
-	if o.cancelRequest != nil {
-		o.cancelRequest()
+	for _, number := range slices.Sorted(maps.Keys(o.openRequests)) {
+		o.openRequests[number]()
 	}
 }
 
-// collectProposals begins the next step if none is in progress.
+// isDue reports whether a time has come, and schedules a wakeup if it has not.
+func (o *clusterController) isDue(at time.Duration) bool {
+	if o.now < at {
+		o.wakeAt = consensus.EarlierTime(o.wakeAt, at)
+	}
+	return o.now >= at
+}
+
+// collectProposals begins the next step of each worker that is ready.
 func (o *clusterController) collectProposals(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
-	o.now = now
+	o.now, o.wakeAt = now, 0
 	if now >= o.liveness.observeAt {
 		var members []consensus.PeerProgress
 		if g := o.system.requests.LocalReplica(routing.SystemGroup); g != nil { // nil: the node is stopping
@@ -96,45 +95,64 @@ func (o *clusterController) collectProposals(now time.Duration) (proposals []con
 		}
 		o.liveness.observe(now, o.system.State.Index, members)
 	}
-	if !o.stepPending && now >= o.retryAt {
-		o.retryAt = 0
-		o.beginNextStep()
+	o.advanceMoves()
+	if o.lostLeasesEnder.isReady() {
+		o.lostLeasesEnder.endLostLeases()
+	}
+	if o.liveness.isKnown {
+		o.advanceChanges()
 	}
 	proposals, o.proposals = o.proposals, nil
-	if o.stepPending {
-		return proposals, o.liveness.observeAt
-	}
-	return proposals, consensus.EarlierTime(o.retryAt, o.liveness.observeAt)
+	return proposals, consensus.EarlierTime(o.wakeAt, o.liveness.observeAt)
 }
 
-func (o *clusterController) beginNextStep() {
-	s := o.system.State
-	c := o.system.currentChange()
-	isCalm := c == nil && o.liveness.isDecided(o.now)
-	if !isCalm {
-		o.balanceAt = o.now + o.system.config.BalanceAfter
+func (o *clusterController) advanceChanges() {
+	ofGroups, ofReplicas := o.runnableChanges()
+	if ofGroups != nil && o.groupChanger.isReady() {
+		o.groupChanger.advanceGroupChange(ofGroups)
 	}
-	switch {
-	case len(s.Moves) > 0:
-		o.advanceMove(s.Moves[0])
-	case o.endLostLeases():
-	case c == nil && (!isCalm || o.now < o.repairAt):
-	case c == nil:
-		o.repairAt = o.now + livenessInterval // placements take too long for each turn
-		if !o.queueRepair() && o.now >= o.inspectAt {
-			o.inspectGroups()
+	switch w := &o.replicaChanger; {
+	case ofReplicas == nil:
+		o.replicaPlan.forgetPlan()
+		if w.isReady() && o.now >= o.repairAt && o.liveness.isDecided(o.now) {
+			o.repairAt = o.now + livenessInterval // placements take too long for each turn
+			w.queueRepair()
 		}
-	case !o.liveness.isKnown:
-		o.retryAt = o.liveness.observeAt
-	case c.State == shardpb.ChangeState_CHANGE_QUEUED:
-		o.startChange(c)
-	case ChangesReplicas(c):
-		o.scheduleReplicas(c)
-	case c.Kind == shardpb.ChangeKind_CHANGE_ADD_GROUPS && len(c.Groups) == 0 && !c.Cancelled:
-		o.proposeGroups(c)
-	default:
-		o.advanceGroupChange(c)
+	case ofReplicas.State == shardpb.ChangeState_CHANGE_RUNNING:
+		w.scheduleReplicas(ofReplicas)
+	case w.isReady():
+		w.startChange(ofReplicas)
 	}
+	if !o.isCalm() {
+		o.balancer = leaderBalancer{calmSince: o.now}
+	} else if o.inspector.isReady() && o.isInspectionDue() {
+		o.inspector.inspectGroups()
+	}
+}
+
+// isCalm reports whether no change is under way or being queued, and no node is coming or going.
+func (o *clusterController) isCalm() bool {
+	return o.system.currentChange() == nil && o.replicaChanger.pending == 0 && o.liveness.isDecided(o.now)
+}
+
+// runnableChanges returns the change of the groups and the change of the replicas to work on, or nil.
+//
+// Changes run in their order, with two exceptions. A repair does not wait for a change of the groups, which can take
+// long. And no change of the replicas waits for one that has stalled, since a group without a quorum would then keep
+// all others from getting their replicas back.
+func (o *clusterController) runnableChanges() (ofGroups, ofReplicas *shardpb.Change) {
+	s := o.system.State
+	first, running := o.system.currentChange(), o.system.runningReplicaChange()
+	if first == nil || ChangesReplicas(first) {
+		return nil, cmp.Or(running, first)
+	}
+	if p := &o.groupProgress; p.changeID != first.Id || p.epoch != s.Epoch {
+		*p = groupProgress{changeID: first.Id, epoch: s.Epoch, since: o.now}
+	}
+	hasStalled := o.now >= o.groupProgress.since+o.scaled(stalledAfter)
+	return first, cmp.Or(running, find(s.Changes, func(c *shardpb.Change) bool {
+		return !IsFinished(c) && ChangesReplicas(c) && (hasStalled || c.Kind == shardpb.ChangeKind_CHANGE_REPAIR)
+	}))
 }
 
 // ChangesReplicas tells whether a change moves replicas, and not namespaces.
@@ -144,34 +162,40 @@ func ChangesReplicas(c *shardpb.Change) bool {
 
 // startChange starts a change, or ends it if it has become impossible since it was
 // requested.
-func (o *clusterController) startChange(c *shardpb.Change) {
-	if r := o.system.changeRefusal(c); r != nil {
-		o.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_FAILED, Detail: r.Refused})
+func (w *worker) startChange(c *shardpb.Change) {
+	if r := w.system.changeRefusal(c); r != nil {
+		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_FAILED, Detail: r.Refused})
 		return
 	}
 	if ChangesReplicas(c) {
-		o.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING, Total: o.countReplicaSteps(c)})
+		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING, Total: w.countReplicaSteps(c)})
 		return
 	}
-	shifts := o.system.ring.MovesTo(targetRing(o.system.State, c), math.MaxInt)
-	o.countNamespaces(shifts, 0, func(total uint64) {
-		o.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING, Total: total})
-	})
+	queryGroups(w, countQueries(w.system.ring.MovesTo(targetRing(w.system.State, c), math.MaxInt)),
+		func(counts []*shardpb.Count) {
+			start := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING}
+			for _, n := range counts {
+				start.Total += n.GetNamespaces() // the total catches up with a group that did not respond
+			}
+			w.proposeChangeState(start)
+		})
 }
 
-// countNamespaces counts the namespaces in shifts, one group after the other.
-func (o *clusterController) countNamespaces(shifts []ring.Move, sum uint64, then func(uint64)) {
-	if len(shifts) == 0 {
-		then(sum)
-		return
+// countQueries returns a query for each group that gives up namespaces in shifts.
+func countQueries(shifts []ring.Move) (queries []groupQuery) {
+	ranges := make(map[consensus.GroupID][]*leasepb.HashRange)
+	for _, s := range shifts {
+		ranges[s.From] = append(ranges[s.From], s.Ranges...)
 	}
-	askOrRetry(o, shifts[0].From, &routing.Message{Query: &shardpb.CountQuery{Ranges: shifts[0].Ranges}}, routing.LeaderTimeout, func(n *shardpb.Count) {
-		o.countNamespaces(shifts[1:], sum+n.Namespaces, then)
-	})
+	for _, from := range slices.Sorted(maps.Keys(ranges)) {
+		slices.SortFunc(ranges[from], func(a, b *leasepb.HashRange) int { return cmp.Compare(a.First, b.First) })
+		queries = append(queries, groupQuery{from, &shardpb.CountQuery{Ranges: ranges[from]}})
+	}
+	return queries
 }
 
-func (o *clusterController) proposeChangeState(a *shardpb.SetChangeState) {
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_SetChangeState{SetChangeState: a}})
+func (w *worker) proposeChangeState(a *shardpb.SetChangeState) {
+	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_SetChangeState{SetChangeState: a}})
 }
 
 // targetRing returns the ring after a change, with the groups that are yet to be created.
@@ -190,14 +214,14 @@ func targetRing(s *shardpb.SystemState, c *shardpb.Change) *ring.Ring {
 	return ring.New(weights)
 }
 
-func (o *clusterController) proposeGroups(c *shardpb.Change) {
+func (w *worker) proposeGroups(c *shardpb.Change) {
 	add := &shardpb.AddGroups{Change: c.Id}
-	s := o.system.State
+	s := w.system.State
 	present := currentPlacement(s)
 	for i := range c.Add {
 		present[s.LastGroup+1+uint64(i)] = nil
 	}
-	hosts := dataHosts(s, o.liveness.hostState(o.now, math.MaxInt64))
+	hosts := dataHosts(s, w.liveness.hostState(w.now, math.MaxInt64))
 	up := count(hosts, func(h ring.Host) bool { return h.State == ring.HostUp })
 	// With only two replicas, a group has one voter, and ends with its node. So nodes that are down take
 	// part if that gives the group three replicas. Most of them answer, or this node would not lead.
@@ -211,58 +235,43 @@ func (o *clusterController) proposeGroups(c *shardpb.Change) {
 	for i := range c.Add {
 		on := wanted[s.LastGroup+1+uint64(i)]
 		if len(on) == 0 { // no node is up and stays
-			o.retryLater()
+			w.retryLater()
 			return
 		}
 		add.Groups = append(add.Groups, &shardpb.Group{Weight: 1, Founders: on[:ring.VoterCount(len(on))]})
 	}
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_AddGroups{AddGroups: add}})
+	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_AddGroups{AddGroups: add}})
 }
 
-// advanceGroupChange opens the next move of a change, removes an empty group, or ends the
-// change.
-func (o *clusterController) advanceGroupChange(c *shardpb.Change) {
-	if o.system.waitingPause() != nil {
-		o.retryLater()
+// advanceGroupChange takes the next step of a change of the groups: it starts the change, creates groups, opens
+// moves, removes an empty group, or ends the change.
+func (w *worker) advanceGroupChange(c *shardpb.Change) {
+	switch {
+	case c.State == shardpb.ChangeState_CHANGE_QUEUED:
+		w.startChange(c)
+		return
+	case c.Kind == shardpb.ChangeKind_CHANGE_ADD_GROUPS && len(c.Groups) == 0 && !c.Cancelled:
+		w.proposeGroups(c)
+		return
+	case w.system.waitingPause() != nil || !w.moveRanges(c):
 		return
 	}
-	if shifts := o.system.ring.MovesTo(targetRing(o.system.State, c), maxRangesPerMove); len(shifts) > 0 {
-		o.openRangeMove(c, shifts[0])
-		return
-	}
-	for _, g := range o.system.State.Groups {
+	for _, g := range w.system.State.Groups {
 		if removesGroup(c, g.Group) {
-			o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_DropGroup{DropGroup: &shardpb.DropGroup{Group: g.Group}}})
+			w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_DropGroup{DropGroup: &shardpb.DropGroup{Group: g.Group}}})
 			return
 		}
 	}
-	o.endChange(c, "")
+	w.endChange(c, "")
 }
 
 // endChange ends a change as done, with a detail for operators, or as cancelled.
-func (o *clusterController) endChange(c *shardpb.Change, detail string) {
+func (w *worker) endChange(c *shardpb.Change, detail string) {
 	end := &shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_DONE, Detail: detail}
 	if c.Cancelled {
 		end.State = shardpb.ChangeState_CHANGE_CANCELLED
 	}
-	o.proposeChangeState(end)
-}
-
-// openRangeMove opens a move, but only if the receiving group answers: otherwise the
-// ranges would be frozen in vain.
-func (o *clusterController) openRangeMove(c *shardpb.Change, s ring.Move) {
-	askOrRetry(o, s.To, &routing.Message{Query: &shardpb.ExportedChunkQuery{}}, routing.LeaderTimeout, func(*shardpb.ExportedChunk) {
-		askOrRetry(o, s.From, &routing.Message{Query: &shardpb.CountQuery{Ranges: s.Ranges, MaxRecords: maxRecordsPerMove}}, routing.LeaderTimeout, func(n *shardpb.Count) {
-			if len(n.Ranges) == 0 {
-				o.retryLater()
-				return
-			}
-			o.moveRecords = n.Records
-			o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_OpenMove{OpenMove: &shardpb.OpenMove{Move: &shardpb.Move{
-				Change: c.Id, From: uint64(s.From), To: uint64(s.To), Ranges: n.Ranges, Namespaces: n.Namespaces,
-			}}}})
-		})
-	})
+	w.proposeChangeState(end)
 }
 
 // removesGroup tells whether a change removes a group. A cancelled one removes those that
@@ -273,47 +282,3 @@ func removesGroup(c *shardpb.Change, group uint64) bool {
 	}
 	return c.Cancelled && slices.Contains(c.Groups, group)
 }
-
-// proposeCommand proposes a command to the system group. The next step reads its effect
-// from the state.
-func (o *clusterController) proposeCommand(cmd *shardpb.SystemCommand) {
-	cmd.AtUnixMs = o.system.requests.WallClock().UnixMilli()
-	o.stepPending = true
-	o.proposals = append(o.proposals, consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: o.system.term, Done: func(applied any, err error) {
-		o.stepPending = false
-		if a, ok := applied.(*shardpb.SystemApplied); err != nil || !ok || a.Refused != "" {
-			o.retryLater()
-		}
-	}})
-}
-
-// askGroupLeader sends a request to the leader of a group. It calls heard on the system
-// group's goroutine, unless this leadership ends before. A result that refuses a command is an error.
-func askGroupLeader[T proto.Message](o *clusterController, group consensus.GroupID, m *routing.Message, within time.Duration, heard func(answer T, err error)) {
-	requests := o.system.requests
-	o.stepPending = true
-	e := requests.NewLeaderRequest(group, m)
-	e.WaitForLeader(requests.Now() + within)
-	o.cancelRequest = requests.Send(routing.SystemGroup, e, within, func(now time.Duration, err error) {
-		if o.stopped {
-			return
-		}
-		o.now, o.stepPending, o.cancelRequest = now, false, nil
-		answer, err := routing.MessageAnswer[T](m, err)
-		result, _ := proto.Message(answer).(*leasepb.Result)
-		heard(answer, cmp.Or(err, lease.ResultError(result)))
-	})
-}
-
-// askOrRetry is askGroupLeader for a step that the controller repeats after any error.
-func askOrRetry[T proto.Message](o *clusterController, group consensus.GroupID, m *routing.Message, within time.Duration, then func(answer T)) {
-	askGroupLeader(o, group, m, within, func(answer T, err error) {
-		if err != nil {
-			o.retryLater()
-			return
-		}
-		then(answer)
-	})
-}
-
-func (o *clusterController) retryLater() { o.retryAt = o.now + controllerRetryPause }

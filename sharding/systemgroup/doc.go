@@ -6,7 +6,7 @@
 // (range_mover.go), and adds and removes replicas (replica_scheduler.go).
 //
 //  1. A move is committed only when all of it is imported, and activated and purged only
-//     after that (R1). One move is open at a time.
+//     after that (R1). A group takes part in one move at a time.
 //  2. Each step of a change may be repeated. A new leader finds the next step in the log.
 //  3. No raft id and no group number is given twice.
 //

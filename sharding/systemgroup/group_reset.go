@@ -105,29 +105,28 @@ type lostLeasesProgress struct {
 }
 
 // endLostLeases asks the next group to end its lost leases. When all have done so, the time of the
-// pause begins. It returns false if there is nothing to do now.
-func (o *clusterController) endLostLeases() bool {
-	p, v := o.system.waitingPause(), &o.lostLeasesProgress
-	if p == nil || o.now < v.retryAt {
-		return false
+// pause begins.
+func (w *worker) endLostLeases() {
+	p, v := w.system.waitingPause(), &w.lostLeasesProgress
+	if p == nil || !w.isDue(v.retryAt) {
+		return
 	}
 	if v.pauseNumber != p.Number {
 		*v = lostLeasesProgress{pauseNumber: p.Number}
 	}
-	next := find(o.system.State.Groups, func(g *shardpb.Group) bool { return g.Group != p.Group && !slices.Contains(v.endedGroups, g.Group) })
+	next := find(w.system.State.Groups, func(g *shardpb.Group) bool { return g.Group != p.Group && !slices.Contains(v.endedGroups, g.Group) })
 	if next == nil {
-		o.proposeCommand(newPauseCommand(&shardpb.ShortenGrantPause{Number: p.Number, LeftMs: p.LeftMs, Begins: true}))
-		return true
+		w.proposeCommand(newPauseCommand(&shardpb.ShortenGrantPause{Number: p.Number, LeftMs: p.LeftMs, Begins: true}))
+		return
 	}
-	cmd := &leasepb.Command{AtUnixMs: o.system.requests.WallClock().UnixMilli(), Op: &leasepb.Command_EndLostLeases{
+	cmd := &leasepb.Command{AtUnixMs: w.system.requests.WallClock().UnixMilli(), Op: &leasepb.Command_EndLostLeases{
 		EndLostLeases: &leasepb.EndLostLeases{Ranges: p.Ranges, LockDelayMs: p.LeftMs},
 	}}
-	askGroupLeader(o, consensus.GroupID(next.Group), &routing.Message{Command: cmd}, controllerStepTimeout, func(_ *leasepb.Result, err error) {
+	askGroupLeader(w, consensus.GroupID(next.Group), &routing.Message{Command: cmd}, w.stepTimeout(), func(_ *leasepb.Result, err error) {
 		if err != nil {
-			v.retryAt = o.now + lostLeasesRetryPause
+			v.retryAt = w.now + lostLeasesRetryPause
 			return
 		}
 		v.endedGroups = append(v.endedGroups, next.Group)
 	})
-	return true
 }

@@ -23,7 +23,8 @@ const (
 // Every node has a replica of that group. A new leader begins anew: it does not count the time
 // in which nobody led.
 type liveness struct {
-	observeAt                 time.Duration // when to look next; nothing is known before the first time
+	scaled                    func(time.Duration) time.Duration // adapts a duration to the election timeout
+	observeAt                 time.Duration                     // when to look next; nothing is known before the first time
 	isKnown                   bool
 	silentSince, answersSince map[uint64]time.Duration
 	hasAnswered               map[uint64]bool
@@ -31,10 +32,10 @@ type liveness struct {
 	changedAt map[uint64]uint64
 }
 
-func newLiveness(now time.Duration, leader consensus.NodeID) *liveness {
+func newLiveness(now time.Duration, leader consensus.NodeID, scaled func(time.Duration) time.Duration) *liveness {
 	return &liveness{
 		observeAt: now + livenessInterval, silentSince: make(map[uint64]time.Duration), changedAt: make(map[uint64]uint64), hasAnswered: make(map[uint64]bool),
-		answersSince: map[uint64]time.Duration{uint64(leader): now},
+		answersSince: map[uint64]time.Duration{uint64(leader): now}, scaled: scaled,
 	}
 }
 
@@ -60,7 +61,7 @@ func (l *liveness) observe(now time.Duration, index uint64, members []consensus.
 				l.hasAnswered[node] = true
 				delete(l.silentSince, node)
 			}
-		case isSilent && now-since >= downAfter:
+		case isSilent && now-since >= l.scaled(downAfter):
 			delete(l.silentSince, node)
 			l.changedAt[node] = index
 		}
@@ -83,7 +84,7 @@ func (l *liveness) silence(now time.Duration, node uint64) time.Duration {
 // isDecided tells whether every node is either up or down. A change does not end before that.
 func (l *liveness) isDecided(now time.Duration) bool {
 	for node := range l.silentSince {
-		if _, answers := l.answersSince[node]; answers || l.silence(now, node) < downAfter {
+		if _, answers := l.answersSince[node]; answers || l.silence(now, node) < l.scaled(downAfter) {
 			return false
 		}
 	}
@@ -93,7 +94,7 @@ func (l *liveness) isDecided(now time.Duration) bool {
 // hasReturned tells whether a node has answered for long enough to get replicas again.
 func (l *liveness) hasReturned(now time.Duration, node uint64) bool {
 	since, is := l.answersSince[node]
-	return is && now-since >= returnedAfter
+	return is && now-since >= l.scaled(returnedAfter)
 }
 
 // hostState returns a func that tells what a placement may do with a node. A node is replaceable

@@ -10,7 +10,7 @@ import (
 // A node that was silent answers again, and is removed before it counts as up. The changes of
 // the cluster must not wait for it.
 func TestNodeThatLeavesWhileItComesBackIsNotWaitedFor(t *testing.T) {
-	l := newLiveness(0, 1)
+	l := newLiveness(0, 1, func(d time.Duration) time.Duration { return d })
 	progress := func(active bool) []consensus.PeerProgress {
 		return []consensus.PeerProgress{{Node: 2, RecentlyActive: true}, {Node: 3, RecentlyActive: active}}
 	}

@@ -194,7 +194,11 @@ func (s *StateMachine) recordPlacement(p *shardpb.PlaceReplica) *shardpb.SystemA
 			g.ReplicaIds = append(g.ReplicaIds, uint64(consensus.NewReplicaID(consensus.NodeID(p.Node), g.LastReplicaNumber)))
 		}
 	}
-	if c := s.currentChange(); c != nil && ChangesReplicas(c) {
+	c := s.currentChange()
+	if s.State.Format >= concurrentChangesFormat {
+		c = cmp.Or(s.runningReplicaChange(), c)
+	}
+	if c != nil && ChangesReplicas(c) {
 		c = edited(&s.State.Changes, c)
 		c.Done++
 		c.Total = max(c.Total, c.Done)

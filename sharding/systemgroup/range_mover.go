@@ -9,6 +9,37 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// A move from group A to group B (R1) is
+//
+//	OpenMove   system log   gives the move its number
+//	Freeze     A            A no longer serves the ranges
+//	Import     B            in chunks, into a staging area
+//	EndMove    system log   committed; it cannot be cancelled any more
+//	Activate   B            B serves the ranges
+//	Purge      A            A deletes them
+//	EndMove    system log   closed
+//
+// If there is no progress before the commit, EndMove cancels the move, A thaws the
+// ranges, and B discards its copy.
+
+const (
+	// freezeTimeout is how long an open move may take for a step before it is cancelled.
+	// freezeTimeoutPerRecord is added for each record, or a large move would always be
+	// cancelled. Each cancelled move of a change doubles freezeTimeout, up to maxFreezeTimeout, or no
+	// move would complete on a slow network.
+	freezeTimeout          = time.Second
+	maxFreezeTimeout       = 4 * time.Second
+	freezeTimeoutPerRecord = 20 * time.Microsecond
+)
+
+// rangeMover carries out one move between two groups.
+type rangeMover struct {
+	worker
+	from, to uint64
+	records  uint64 // 0 if an earlier controller has opened the move
+	progress moveProgress
+}
+
 // moveProgress is the progress of a move, as far as this leadership knows it.
 type moveProgress struct {
 	moveNumber uint64
@@ -24,10 +55,11 @@ type moveProgress struct {
 }
 
 // advanceMove starts the next step of a move.
-func (o *clusterController) advanceMove(m *shardpb.Move) {
-	v := &o.moveProgress
+func (r *rangeMover) advanceMove(m *shardpb.Move) {
+	v := &r.progress
 	if v.moveNumber != m.Number {
-		*v = moveProgress{moveNumber: m.Number, stepTimeout: freezeTimeout + time.Duration(o.moveRecords)*freezeTimeoutPerRecord}
+		timeout := r.scaled(backoff(freezeTimeout, maxFreezeTimeout, r.rangePlan.cancelledMoves))
+		*v = moveProgress{moveNumber: m.Number, stepTimeout: timeout + time.Duration(r.records)*freezeTimeoutPerRecord}
 	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	which := &leasepb.Move{Number: m.Number, Ranges: m.Ranges}
@@ -35,60 +67,61 @@ func (o *clusterController) advanceMove(m *shardpb.Move) {
 	v.targetActive = v.targetActive || to == routing.SystemGroup
 	switch m.State {
 	case shardpb.MoveState_MOVE_OPEN:
-		o.transferRanges(m, which)
+		r.transferRanges(m, which)
 	case shardpb.MoveState_MOVE_COMMITTED:
 		if !v.targetActive {
-			o.applyMoveStep(to, &leasepb.Command{Op: &leasepb.Command_Activate{Activate: &leasepb.Activate{Move: which, ChunkCount: m.ChunkCount, Checksum: m.Checksum}}},
+			r.applyMoveStep(to, &leasepb.Command{Op: &leasepb.Command_Activate{Activate: &leasepb.Activate{Move: which, ChunkCount: m.ChunkCount, Checksum: m.Checksum}}},
 				func() { v.targetActive = true })
 			return
 		}
-		o.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Purge{Purge: &leasepb.Purge{Move: which}}}, o.closeMove)
+		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Purge{Purge: &leasepb.Purge{Move: which}}}, r.closeMove)
 	case shardpb.MoveState_MOVE_CANCELLED:
 		// The target group discards its copy itself (shardLeader.discardStagedRanges): it may be
 		// dead, and nothing else must wait for it.
-		o.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Thaw{Thaw: &leasepb.Thaw{Move: which}}}, o.closeMove)
+		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Thaw{Thaw: &leasepb.Thaw{Move: which}}}, r.closeMove)
 	}
 }
 
 // transferRanges does the steps up to the commit: it freezes the ranges in the source
 // group, copies their content to the target group in chunks, and commits the move. It
 // cancels the move if there is no progress for stepTimeout.
-func (o *clusterController) transferRanges(m *shardpb.Move, which *leasepb.Move) {
-	v := &o.moveProgress
-	if v.lastStepAt != 0 && o.now >= v.lastStepAt+v.stepTimeout {
-		o.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
+func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
+	v := &r.progress
+	if v.lastStepAt != 0 && r.now >= v.lastStepAt+v.stepTimeout {
+		r.rangePlan.cancelledMoves++
+		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
 		return
 	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	switch {
 	case !v.sourceFrozen:
 		if v.lastStepAt == 0 {
-			v.lastStepAt = max(o.now, 1)
+			v.lastStepAt = max(r.now, 1)
 		}
-		o.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: which}}}, func() { v.sourceFrozen = true })
+		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: which}}}, func() { v.sourceFrozen = true })
 	case v.allStaged:
-		o.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED, ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum})
+		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED, ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum})
 	case v.fetchedChunk == nil:
-		askOrRetry(o, from, &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}, o.remainingStepTime(), func(p *shardpb.ExportedChunk) {
+		askOrRetry(&r.worker, from, &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}, r.remainingStepTime(), func(p *shardpb.ExportedChunk) {
 			if p.ChunkCount == 0 {
-				o.retryLater()
+				r.retryLater()
 				return
 			}
-			v.fetchedChunk, v.lastStepAt = p, o.now
+			v.fetchedChunk, v.lastStepAt = p, r.now
 		})
 	default:
-		o.importChunk(to, which)
+		r.importChunk(to, which)
 	}
 }
 
-func (o *clusterController) importChunk(to consensus.GroupID, which *leasepb.Move) {
-	v := &o.moveProgress
+func (r *rangeMover) importChunk(to consensus.GroupID, which *leasepb.Move) {
+	v := &r.progress
 	last := v.nextChunkSeq+1 == v.fetchedChunk.ChunkCount
 	cmd := &leasepb.Import{Move: which, ChunkIndex: v.nextChunkSeq, Chunk: v.fetchedChunk.Chunk}
 	if last {
 		cmd.ChunkCount, cmd.Checksum = v.fetchedChunk.ChunkCount, v.fetchedChunk.Checksum
 	}
-	o.applyMoveStep(to, &leasepb.Command{Format: v.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd}}, func() {
+	r.applyMoveStep(to, &leasepb.Command{Format: v.fetchedChunk.Format, Op: &leasepb.Command_Import{Import: cmd}}, func() {
 		if last {
 			v.allStaged = true
 			return
@@ -97,33 +130,33 @@ func (o *clusterController) importChunk(to consensus.GroupID, which *leasepb.Mov
 	})
 }
 
-func (o *clusterController) remainingStepTime() time.Duration {
-	return max(controllerRetryPause, o.moveProgress.lastStepAt+o.moveProgress.stepTimeout-o.now)
+func (r *rangeMover) remainingStepTime() time.Duration {
+	return max(r.scaled(maxRetryPause), r.progress.lastStepAt+r.progress.stepTimeout-r.now)
 }
 
 // applyMoveStep lets a group apply a command of the move, and calls done on success. The system
 // group has nothing to do: it stands for a lost group, and for the missing source of a restored range.
-func (o *clusterController) applyMoveStep(group consensus.GroupID, cmd *leasepb.Command, done func()) {
+func (r *rangeMover) applyMoveStep(group consensus.GroupID, cmd *leasepb.Command, done func()) {
 	if group == routing.SystemGroup {
 		done()
 		return
 	}
-	cmd.AtUnixMs = o.system.requests.WallClock().UnixMilli()
-	within := controllerStepTimeout
+	cmd.AtUnixMs = r.system.requests.WallClock().UnixMilli()
+	within := max(r.stepTimeout(), r.progress.stepTimeout)
 	if cmd.GetFreeze() != nil || cmd.GetImport() != nil {
-		within = o.remainingStepTime()
+		within = r.remainingStepTime()
 	}
-	askOrRetry(o, group, &routing.Message{Command: cmd}, within, func(*leasepb.Result) {
-		o.moveProgress.lastStepAt = o.now
+	askOrRetry(&r.worker, group, &routing.Message{Command: cmd}, within, func(*leasepb.Result) {
+		r.progress.lastStepAt, r.failures = r.now, 0
 		done()
 	})
 }
 
-func (o *clusterController) proposeEndMove(e *shardpb.EndMove) {
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_EndMove{EndMove: e}})
+func (r *rangeMover) proposeEndMove(e *shardpb.EndMove) {
+	r.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_EndMove{EndMove: e}})
 }
 
 // closeMove deletes the move from the system group's state when both groups have finished.
-func (o *clusterController) closeMove() {
-	o.proposeEndMove(&shardpb.EndMove{Number: o.moveProgress.moveNumber, Closed: true})
+func (r *rangeMover) closeMove() {
+	r.proposeEndMove(&shardpb.EndMove{Number: r.progress.moveNumber, Closed: true})
 }

@@ -13,35 +13,35 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// While no change is under way, the cluster controller queues changes itself: a node that has
+// While no replicas are being changed, the controller queues changes itself: a node that has
 // been silent for ReplaceAfter loses its replicas to others, and gets new ones when it has
 // returned. Replicas that a cancelled change has left over are removed. Otherwise the controller
-// spreads the leaders evenly over the nodes.
+// spreads the leaders evenly over the nodes (leader_balance.go).
 
 // queueRepair queues the change that a node needs, if there is one.
-func (o *clusterController) queueRepair() bool {
-	s := o.system.State
+func (w *worker) queueRepair() {
+	s := w.system.State
 	present := currentPlacement(s)
-	wanted := ring.Place(present, dataHosts(s, o.idleHostState()), int(s.Replication))
+	hosted := countReplicas(present, ring.Place(present, dataHosts(s, w.idleHostState()), int(s.Replication)))
 	for _, n := range s.Nodes {
-		kind, replicas := shardpb.ChangeKind_CHANGE_REPAIR, countReplicas(n.Id, present, wanted)
+		kind := shardpb.ChangeKind_CHANGE_REPAIR
+		hasChange := slices.ContainsFunc(s.Changes, func(c *shardpb.Change) bool { return c.Node == n.Id && !IsFinished(c) })
 		switch {
-		case n.Leaving || o.isRepairDeclined(n.Id):
+		case n.Leaving || hasChange || w.isRepairDeclined(n.Id):
 			continue
 		case !slices.Contains(s.System.Replicas, n.Id): // a founder that did not vote in the first term
 			kind = shardpb.ChangeKind_CHANGE_ADD_NODE
-		case !o.isReplaceDue(n, replicas) && !o.isReturnDue(n, replicas):
+		case !w.isReplaceDue(n, hosted[n.Id]) && !w.isReturnDue(n, hosted[n.Id]):
 			continue
 		}
-		o.proposeRepair(kind, n.Name)
-		return true
+		w.proposeRepair(kind, n.Name)
+		return
 	}
-	return false
 }
 
-func (o *clusterController) proposeRepair(kind shardpb.ChangeKind, node string) {
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_QueueChange{QueueChange: &shardpb.QueueChange{
-		Change: &shardpb.Change{Kind: kind, Name: node, Nonce: fmt.Appendf(nil, "%s-%d", node, o.system.State.Index)},
+func (w *worker) proposeRepair(kind shardpb.ChangeKind, node string) {
+	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_QueueChange{QueueChange: &shardpb.QueueChange{
+		Change: &shardpb.Change{Kind: kind, Name: node, Nonce: fmt.Appendf(nil, "%s-%d", node, w.system.State.Index)},
 	}}})
 }
 
@@ -73,19 +73,24 @@ func (o *clusterController) isReturnDue(n *shardpb.Node, replicas hostedReplicas
 // should have. missing are those of groups that have too few.
 type hostedReplicas struct{ present, wanted, missing int }
 
-func countReplicas(node uint64, present, wanted ring.Placement) (p hostedReplicas) {
+func countReplicas(present, wanted ring.Placement) map[uint64]hostedReplicas {
+	hosted := make(map[uint64]hostedReplicas)
 	for g, on := range wanted {
-		if slices.Contains(present[g], node) {
-			p.present++
+		for _, node := range present[g] {
+			h := hosted[node]
+			h.present++
+			hosted[node] = h
 		}
-		if slices.Contains(on, node) {
-			p.wanted++
-		}
-		if slices.Contains(on, node) && !slices.Contains(present[g], node) && len(present[g]) < len(on) {
-			p.missing++
+		for _, node := range on {
+			h := hosted[node]
+			h.wanted++
+			if !slices.Contains(present[g], node) && len(present[g]) < len(on) {
+				h.missing++
+			}
+			hosted[node] = h
 		}
 	}
-	return p
+	return hosted
 }
 
 // systemVoters returns the voters of the system group, or nil if the node is stopping.
@@ -97,45 +102,53 @@ func (o *clusterController) systemVoters() []uint64 {
 	return routing.NodeNumbers(g.Status().Voters)
 }
 
-const (
-	// inspectionPause is the pause between two inspections of the groups.
-	inspectionPause = 10 * time.Second
-	// leaderPause is the pause between two transfers for the balance of leaders.
-	leaderPause = 5 * time.Second
-)
+// inspectionPause is the pause between two inspections of the groups.
+const inspectionPause = 10 * time.Second
+
+// ledGroup is a group with its members, as its leader knows them.
+type ledGroup struct {
+	*shardpb.Group
+	*shardpb.Members
+}
+
+// isInspectionDue also reports true as soon as the cluster has been calm for long enough to balance the leaders.
+func (o *clusterController) isInspectionDue() bool {
+	return o.now >= o.inspectAt || !o.balancer.hasInspected && o.mayBalance()
+}
 
 // inspectGroups asks all groups for their members. It queues a repair if a group has fewer voters
 // than it could have, because nodes were down when it was changed last, or if it has too many
-// replicas. Otherwise it transfers a leadership if the cluster has been calm for long enough.
-func (o *clusterController) inspectGroups() {
-	o.inspectAt = o.now + inspectionPause
-	var led []ledGroup
-	var askFrom func(rest []*shardpb.Group)
-	askFrom = func(rest []*shardpb.Group) {
-		if o.system.currentChange() != nil {
-			return // it must not wait for groups that do not answer
-		}
-		if len(rest) == 0 {
-			if !o.addVoter(led) && !o.removeSurplus(led) {
-				o.balanceLeaders(led)
-			}
-			return
-		}
-		askGroupLeader(o, consensus.GroupID(rest[0].Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(m *shardpb.Members, err error) {
-			if err == nil && !m.Changing { // else the next inspection will tell
-				led = append(led, ledGroup{rest[0], m})
-			}
-			askFrom(rest[1:])
-		})
+// replicas. Otherwise it transfers leaderships if the cluster has been calm for long enough.
+func (w *worker) inspectGroups() {
+	w.inspectAt, w.balancer.hasInspected = w.now+inspectionPause, w.mayBalance()
+	calmSince := w.balancer.calmSince
+	groups := append(slices.Clone(w.system.State.Groups), w.system.State.System)
+	var queries []groupQuery
+	for _, g := range groups {
+		queries = append(queries, groupQuery{consensus.GroupID(g.Group), &shardpb.MembersQuery{}})
 	}
-	askFrom(append([]*shardpb.Group{o.system.State.System}, o.system.State.Groups...))
+	queryGroups(w, queries, func(members []*shardpb.Members) {
+		if !w.isCalm() || w.balancer.calmSince != calmSince {
+			return // the responses are outdated
+		}
+		var led []ledGroup
+		for i, m := range members {
+			if m != nil && !m.Changing { // else the next inspection will tell
+				led = append(led, ledGroup{groups[i], m})
+			}
+		}
+		if !w.addVoter(led) && !w.removeSurplus(led) && w.mayBalance() {
+			w.balanceLeaders(led)
+		}
+	})
 }
 
 // addVoter queues a repair for a learner that should vote.
 func (o *clusterController) addVoter(groups []ledGroup) bool {
 	state := o.idleHostState()
+	all := dataHosts(o.system.State, state)
 	for _, g := range groups {
-		hosts := dataHosts(o.system.State, state)
+		hosts := slices.Clone(all)
 		if g.Group.Group == uint64(routing.SystemGroup) {
 			hosts = o.systemHosts(state)
 		}
@@ -143,7 +156,7 @@ func (o *clusterController) addVoter(groups []ledGroup) bool {
 		voters := ring.ChooseVoters(g.Voters, hosts)
 		i := slices.IndexFunc(voters, func(n uint64) bool { return !slices.Contains(g.Voters, n) })
 		if len(voters) > len(g.Voters) && i >= 0 && !o.isRepairDeclined(voters[i]) {
-			o.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(voters[i]).GetName())
+			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(voters[i]).GetName())
 			return true
 		}
 	}
@@ -163,53 +176,11 @@ func (o *clusterController) removeSurplus(groups []ledGroup) bool {
 		on, isData := wanted[g.Group.Group]
 		i := slices.IndexFunc(g.Replicas, func(n uint64) bool { return !slices.Contains(on, n) })
 		if isData && len(g.Replicas) > len(on) && i >= 0 {
-			o.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(g.Replicas[i]).GetName())
+			o.replicaChanger.proposeRepair(shardpb.ChangeKind_CHANGE_REPAIR, o.system.findNode(g.Replicas[i]).GetName())
 			return true
 		}
 	}
 	return false
-}
-
-// balanceLeaders transfers one leadership if a node leads at least two groups more than another
-// that could lead one of them.
-func (o *clusterController) balanceLeaders(groups []ledGroup) {
-	if after := o.system.config.BalanceAfter; after == 0 || o.now < o.balanceAt {
-		return
-	}
-	t := planTransfer(groups, func(n uint64) bool { return IsLeaderEligible(o.system.findNode(n)) })
-	if t != (leaderTransfer{}) {
-		o.inspectAt = o.now + leaderPause
-		o.transferLeadership(t.group, t.to)
-	}
-}
-
-// ledGroup is a group with its members, as its leader knows them.
-type ledGroup struct {
-	*shardpb.Group
-	*shardpb.Members
-}
-
-type leaderTransfer struct {
-	group consensus.GroupID
-	to    uint64
-}
-
-// planTransfer returns the transfer that makes the numbers of led groups most even, or the zero
-// value if no two nodes differ by two groups.
-func planTransfer(groups []ledGroup, mayLead func(node uint64) bool) (best leaderTransfer) {
-	led := make(map[uint64]int)
-	for _, g := range groups {
-		led[g.Leader]++
-	}
-	most := 1
-	for _, g := range groups {
-		for _, to := range g.Voters {
-			if gain := led[g.Leader] - led[to]; gain > most && mayLead(to) && slices.Contains(g.CaughtUp, to) {
-				best, most = leaderTransfer{consensus.GroupID(g.Group.Group), to}, gain
-			}
-		}
-	}
-	return best
 }
 
 // isRepairDeclined tells whether an operator has cancelled the last repair of a node, and the node

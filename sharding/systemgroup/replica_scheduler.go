@@ -13,14 +13,14 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// A change of the nodes moves one replica at a time:
+// A change of the nodes moves each replica in these steps:
 //
 //	Place       system log   the node starts an empty replica with a new number
 //	AddLearner  the group    the replica gets the group's snapshot and log
 //	Voters      the group    the replica has caught up, and gets the vote of the one that goes
 //	Place gone  system log   the node of that replica deletes it
 //
-// The next step follows from the present replicas, from the result of ring.Place, and
+// The next step follows from the present replicas, from the plan (replica_plan.go), and
 // from the membership that each group's leader reports (R21: learners first, and no group removes
 // its own leader).
 
@@ -46,16 +46,24 @@ func currentPlacement(s *shardpb.SystemState) ring.Placement {
 
 // countReplicaSteps returns the number of replicas that a change adds and removes.
 func (o *clusterController) countReplicaSteps(c *shardpb.Change) (n uint64) {
-	s := &StateMachine{State: proto.CloneOf(o.system.State)}
+	now := o.system.State
+	s := &StateMachine{State: &shardpb.SystemState{ // without the ring, which is large
+		Nodes: now.Nodes, Groups: now.Groups, Changes: now.Changes, Replication: now.Replication, Format: now.Format,
+		System: proto.CloneOf(now.System),
+	}}
 	s.setNodeFlags(proto.CloneOf(c), true)
-	if c.Kind == shardpb.ChangeKind_CHANGE_ADD_NODE {
-		s.State.System.Replicas = append(s.State.System.Replicas, c.Node)
+	for _, node := range now.Nodes { // any change admits all nodes that have joined
+		if !node.Leaving && !slices.Contains(now.System.Replicas, node.Id) {
+			s.State.System.Replicas = append(s.State.System.Replicas, node.Id)
+			n++
+		}
 	}
 	present := currentPlacement(s.State)
-	for g, on := range ring.Place(present, dataHosts(s.State, o.liveness.hostState(o.now, downAfter)), int(s.State.Replication)) {
+	hosts := dataHosts(s.State, o.liveness.hostState(o.now, o.scaled(downAfter)))
+	for g, on := range ring.Place(present, hosts, int(s.State.Replication)) {
 		n += countMissing(present[g], on) + countMissing(on, present[g])
 	}
-	if c.Kind == shardpb.ChangeKind_CHANGE_ADD_NODE || c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE {
+	if c.Kind == shardpb.ChangeKind_CHANGE_REMOVE_NODE {
 		n++ // of the system group
 	}
 	return n
@@ -68,57 +76,6 @@ func countMissing(some, all []uint64) uint64 {
 
 // IsLeaderEligible tells whether a node may lead groups.
 func IsLeaderEligible(n *shardpb.Node) bool { return n != nil && !n.Draining && !n.Leaving }
-
-// scheduleReplicas starts the next step of a node change, or ends the change. It checks every
-// group, the system group first, because the answer to an earlier step may have been lost.
-func (o *clusterController) scheduleReplicas(c *shardpb.Change) {
-	s := o.system.State
-	if isRepair(c) && c.Cancelled {
-		o.finishNodeChange(c) // the replicas stay where they are
-		return
-	}
-	states := o.liveness.hostState(o.now, downAfter)
-	hosts := dataHosts(s, states)
-	if p := &o.schedulerProgress; p.changeID != c.Id || p.systemLogIndex != s.Index || !slices.Equal(p.hosts, hosts) {
-		*p = schedulerProgress{changeID: c.Id, systemLogIndex: s.Index, hosts: hosts}
-	}
-	if all := append([]*shardpb.Group{s.System}, s.Groups...); o.schedulerProgress.checkedGroups < len(all) {
-		g := all[o.schedulerProgress.checkedGroups]
-		if g == s.System {
-			o.reconcileGroup(g, o.systemHosts(states))
-			return
-		}
-		wanted := ring.Place(currentPlacement(s), hosts, int(s.Replication))
-		o.reconcileGroup(g, slices.DeleteFunc(slices.Clone(hosts), func(h ring.Host) bool { return !slices.Contains(wanted[g.Group], h.Node) }))
-		return
-	}
-	if detail := o.schedulerProgress.waitingDetail; detail != "" && !c.Cancelled {
-		o.schedulerProgress = schedulerProgress{}
-		o.reportWaiting(detail)
-		return
-	}
-	if !o.liveness.isDecided(o.now) {
-		o.retryAt = o.liveness.observeAt
-		return
-	}
-	o.finishNodeChange(c)
-}
-
-// schedulerProgress counts the groups that have their wanted replicas, as of an index of the
-// system group's log. Groups that have to wait are skipped: a group without a quorum must not
-// keep the others from getting theirs back.
-type schedulerProgress struct {
-	changeID, systemLogIndex uint64
-	hosts                    []ring.Host
-	checkedGroups            int
-	waitingDetail            string // names a group that was skipped
-}
-
-// skipGroup continues with the next group. The change goes on later with this one.
-func (o *clusterController) skipGroup(detail string, args ...any) {
-	o.schedulerProgress.checkedGroups++
-	o.schedulerProgress.waitingDetail = fmt.Sprintf(detail, args...)
-}
 
 // dataHosts returns the nodes that can have replicas of data groups. A node that has joined needs
 // a replica of the system group first: without it, the node does not learn of its other replicas.
@@ -149,7 +106,7 @@ func withIntent(h ring.Host, s *shardpb.SystemState, n *shardpb.Node) ring.Host 
 func (o *clusterController) systemHosts(state func(node uint64) ring.HostState) (hosts []ring.Host) {
 	for _, n := range o.system.State.Nodes {
 		if n.Retired && o.retireDeadline == 0 {
-			o.retireDeadline = o.now + retireTimeout // an earlier leader has told the node
+			o.retireDeadline = o.now + o.scaled(retireTimeout) // an earlier leader has told the node
 		}
 		h := ring.Host{Node: n.Id, Weight: 1, State: state(n.Id)}
 		switch {
@@ -165,72 +122,213 @@ func (o *clusterController) systemHosts(state func(node uint64) ring.HostState) 
 	return hosts
 }
 
-// reconcileGroup places a missing replica, or compares the group's members with the hosts that
-// should have a replica.
-func (o *clusterController) reconcileGroup(g *shardpb.Group, want []ring.Host) {
-	for _, h := range want {
+// replicaJob takes the replicas of one group to the hosts that the plan wants.
+type replicaJob struct {
+	worker
+	group   uint64
+	want    []ring.Host
+	urgency urgency
+
+	isSettled     bool   // the group has the wanted members
+	isSilent      bool   // it did not respond to the last query
+	waitingDetail string // why the last step failed, for operators
+	leader        uint64 // according to the last response
+
+	snapshot        snapshotRoute // counts towards the limits, until snapshotEndsAt at the latest
+	snapshotEndsAt  time.Duration
+	awaitedSnapshot snapshotRoute // the limits do not allow it yet
+}
+
+func (o *clusterController) newReplicaJob(group uint64) *replicaJob {
+	return &replicaJob{worker: worker{clusterController: o}, group: group}
+}
+
+// restart gives the job another goal. A step in progress continues.
+func (j *replicaJob) restart(want []ring.Host) {
+	j.want, j.isSettled, j.waitingDetail, j.awaitedSnapshot = want, false, "", snapshotRoute{}
+}
+
+func (j *replicaJob) isPending() bool { return j.pending > 0 }
+
+// isFinished reports whether a change has nothing more to do here. A cancelled one waits for no group.
+func (j *replicaJob) isFinished(c *shardpb.Change) bool {
+	return j.isSettled || c.Cancelled && j.waitingDetail != ""
+}
+
+func (j *replicaJob) isWanted(node uint64) bool {
+	return slices.ContainsFunc(j.want, func(h ring.Host) bool { return h.Node == node })
+}
+
+func (j *replicaJob) isSystemGroup() bool { return j.group == uint64(routing.SystemGroup) }
+
+// record returns the group as the log has it now, or nil if it is gone.
+func (j *replicaJob) record() *shardpb.Group {
+	if j.isSystemGroup() {
+		return j.system.State.System
+	}
+	return j.system.findGroup(j.group)
+}
+
+// missingNode returns a wanted node that has no replica yet, or 0.
+func (j *replicaJob) missingNode(g *shardpb.Group) uint64 {
+	if to := j.snapshot.to; j.isWanted(to) && !slices.Contains(g.Replicas, to) {
+		return to // the snapshot is already counted
+	}
+	for _, h := range j.want {
 		if !slices.Contains(g.Replicas, h.Node) {
-			o.proposePlacement(g.Group, h.Node, false)
-			return
+			return h.Node
 		}
 	}
-	askGroupLeader(o, consensus.GroupID(g.Group), &routing.Message{Query: &shardpb.MembersQuery{}}, controllerStepTimeout, func(m *shardpb.Members, err error) {
-		switch {
-		case err != nil && len(g.Replicas) == len(want) && !slices.Contains(g.Replicas, o.system.currentChange().GetNode()):
-			o.schedulerProgress.checkedGroups++ // the change does not concern it
-		case err != nil:
-			o.skipGroup("group %d does not answer", g.Group)
+	return 0
+}
+
+func (j *replicaJob) setSnapshot(r snapshotRoute) {
+	if r.to != j.snapshot.to {
+		j.snapshotEndsAt = j.now + j.scaled(snapshotPatience)
+	}
+	j.replicaPlan.countSnapshot(j.snapshot, -1)
+	j.replicaPlan.countSnapshot(r, 1)
+	j.snapshot = r
+}
+
+// claimAwaitedSnapshot returns false if the job still has to wait for its turn to send a snapshot.
+func (j *replicaJob) claimAwaitedSnapshot() bool {
+	if j.awaitedSnapshot == (snapshotRoute{}) {
+		return true
+	}
+	if !j.replicaPlan.hasRoomFor(j.awaitedSnapshot) {
+		return false
+	}
+	j.setSnapshot(j.awaitedSnapshot)
+	j.awaitedSnapshot = snapshotRoute{}
+	return true
+}
+
+// followSnapshot stops counting a snapshot that has arrived, or is not expected to.
+func (j *replicaJob) followSnapshot(m *shardpb.Members) {
+	to := j.snapshot.to
+	isExpected := slices.ContainsFunc(j.want, func(h ring.Host) bool {
+		return h.Node == to && (h.State == ring.HostUp || h.State == ring.HostDraining)
+	})
+	if isExpected && !slices.Contains(m.CaughtUp, to) && j.now < j.snapshotEndsAt {
+		j.setSnapshot(snapshotRoute{m.Leader, to})
+	} else {
+		j.setSnapshot(snapshotRoute{})
+	}
+}
+
+func (j *replicaJob) settle() {
+	j.isSettled, j.waitingDetail, j.failures = true, "", 0
+	j.setSnapshot(snapshotRoute{})
+}
+
+// wait retries later, and leaves the job's share of the snapshots to other groups.
+func (j *replicaJob) wait(detail string, args ...any) {
+	j.waitingDetail = fmt.Sprintf(detail, args...)
+	j.setSnapshot(snapshotRoute{})
+	j.retryLater()
+}
+
+// beginStep compares the group's members with the hosts that should have a replica.
+func (j *replicaJob) beginStep() {
+	if node := j.missingNode(j.record()); node != 0 && j.isSystemGroup() {
+		j.proposePlacement(node, false) // not limited: a node is of no use without this replica
+		return
+	}
+	query := &routing.Message{Query: &shardpb.MembersQuery{}}
+	askGroupLeader(&j.worker, consensus.GroupID(j.group), query, j.stepTimeout(), func(m *shardpb.Members, err error) {
+		j.isSilent, j.leader = err != nil, m.GetLeader()
+		switch g := j.record(); {
+		case g == nil || len(j.want) == 0 && j.replicaPlan.goal == (replicaGoal{}):
+			j.setSnapshot(snapshotRoute{}) // the group or the plan is gone
+		case err == nil:
+			j.repairMembers(g, m)
+		case j.isConcerned(g):
+			j.wait("group %d does not answer", g.Group)
 		default:
-			o.repairMembers(g, want, m)
+			j.settle()
 		}
 	})
 }
 
-// repairMembers does the first step towards the wanted members. If there is none, the next group
-// is checked.
-func (o *clusterController) repairMembers(g *shardpb.Group, want []ring.Host, m *shardpb.Members) {
+// isConcerned reports whether the change has to wait for the group if that does not respond.
+func (j *replicaJob) isConcerned(g *shardpb.Group) bool {
+	isInPlace := len(g.Replicas) == len(j.want) && j.missingNode(g) == 0
+	return !isInPlace || slices.Contains(g.Replicas, j.system.runningReplicaChange().GetNode())
+}
+
+// repairMembers does the first step towards the wanted members, or settles the job if there is none.
+func (j *replicaJob) repairMembers(g *shardpb.Group, m *shardpb.Members) {
+	j.followSnapshot(m)
 	if m.Changing {
-		o.retryLater()
+		j.retryLater()
 		return
 	}
-	isWanted := func(n uint64) bool { return slices.ContainsFunc(want, func(h ring.Host) bool { return h.Node == n }) }
-	for _, h := range want {
-		node := consensus.NodeID(h.Node)
-		switch placed := consensus.ReplicaOn(node, g.ReplicaIds); {
-		case !slices.Contains(m.Voters, h.Node) && !slices.Contains(m.Learners, h.Node):
-			o.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.ReplicaID{placed}})
-			return
-		case consensus.ReplicaOn(node, m.ReplicaIds) < placed: // a late request has added a replica that is gone
-			o.changeMembers(g, m, consensus.MemberChange{Remove: []consensus.NodeID{node}})
-			return
-		}
-	}
-	if o.changeVoters(g, m, ring.ChooseVoters(m.Voters, want)) {
+	// A node that is drained because it is slow should neither lead nor send snapshots until its turn comes.
+	mustHandOver := !IsLeaderEligible(j.system.findNode(m.Leader))
+	staying := slices.DeleteFunc(slices.Clone(m.Voters), func(n uint64) bool { return !j.isWanted(n) })
+	if to := j.findSuccessor(m, staying); to != 0 && mustHandOver && j.missingNode(g) != 0 {
+		j.transferLeadership(to)
 		return
 	}
-	if to := o.findSuccessor(m, m.Voters); to != 0 && !IsLeaderEligible(o.system.findNode(m.Leader)) {
-		o.transferLeadership(consensus.GroupID(g.Group), to)
+	if j.addReplica(g, m) || j.changeVoters(g, m, ring.ChooseVoters(m.Voters, j.want)) {
+		return
+	}
+	if to := j.findSuccessor(m, m.Voters); to != 0 && mustHandOver {
+		j.transferLeadership(to)
 		return
 	}
 	for _, n := range m.Learners {
-		if !isWanted(n) {
-			o.changeMembers(g, m, consensus.MemberChange{Remove: []consensus.NodeID{consensus.NodeID(n)}})
+		if !j.isWanted(n) {
+			j.changeMembers(g, m, consensus.MemberChange{Remove: []consensus.NodeID{consensus.NodeID(n)}})
 			return
 		}
 	}
 	for _, n := range g.Replicas {
-		if !isWanted(n) {
-			o.proposePlacement(g.Group, n, true)
+		if !j.isWanted(n) {
+			j.proposePlacement(n, true)
 			return
 		}
 	}
-	o.schedulerProgress.checkedGroups++
+	j.settle()
+}
+
+// addReplica does the next step towards a learner on each wanted host, one snapshot after the other. It returns
+// false if all of them are members.
+func (j *replicaJob) addReplica(g *shardpb.Group, m *shardpb.Members) bool {
+	for _, h := range j.want {
+		node := consensus.NodeID(h.Node)
+		switch placed := consensus.ReplicaOn(node, g.ReplicaIds); {
+		case !slices.Contains(g.Replicas, h.Node):
+		case !slices.Contains(m.Voters, h.Node) && !slices.Contains(m.Learners, h.Node):
+			j.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.ReplicaID{placed}})
+			return true
+		case consensus.ReplicaOn(node, m.ReplicaIds) < placed: // a late request has added a replica that is gone
+			j.changeMembers(g, m, consensus.MemberChange{Remove: []consensus.NodeID{node}})
+			return true
+		}
+	}
+	switch missing := j.missingNode(g); {
+	case missing != 0 && (missing == j.snapshot.to || j.isSystemGroup()):
+		j.proposePlacement(missing, false)
+	case j.snapshot != (snapshotRoute{}):
+		j.waitingDetail = ""
+		j.retryLater()
+	case missing != 0:
+		j.waitingDetail, j.awaitedSnapshot = "", snapshotRoute{m.Leader, missing}
+		if j.claimAwaitedSnapshot() {
+			j.proposePlacement(missing, false)
+		}
+	default:
+		return false
+	}
+	return true
 }
 
 // changeVoters does the next step from the voters of a group to others, which take over together,
 // so that no failure between two steps costs the group its majority. It returns false if nothing
 // is to be done.
-func (o *clusterController) changeVoters(g *shardpb.Group, m *shardpb.Members, voters []uint64) bool {
+func (j *replicaJob) changeVoters(g *shardpb.Group, m *shardpb.Members, voters []uint64) bool {
 	var change consensus.MemberChange
 	var late, down string    // the names of a new voter and of an old one that have not caught up
 	takesVoteFromUp := false // of a node that is up, and stays in the cluster
@@ -239,7 +337,7 @@ func (o *clusterController) changeVoters(g *shardpb.Group, m *shardpb.Members, v
 		if isNew {
 			change.Promote = append(change.Promote, consensus.NodeID(n))
 		}
-		switch name := o.system.findNode(n).GetName(); {
+		switch name := j.system.findNode(n).GetName(); {
 		case slices.Contains(m.CaughtUp, n):
 		case isNew:
 			late = name
@@ -251,26 +349,26 @@ func (o *clusterController) changeVoters(g *shardpb.Group, m *shardpb.Members, v
 		if slices.Contains(voters, n) {
 			continue
 		}
-		known := o.system.findNode(n)
-		takesVoteFromUp = takesVoteFromUp || slices.Contains(m.CaughtUp, n) && IsLeaderEligible(known) && pendingRemoval(o.system.State, known) == nil
+		known := j.system.findNode(n)
+		takesVoteFromUp = takesVoteFromUp || slices.Contains(m.CaughtUp, n) && IsLeaderEligible(known) && pendingRemoval(j.system.State, known) == nil
 		if n != m.Leader { // R21
 			change.Remove = append(change.Remove, consensus.NodeID(n))
 		}
 	}
 	leaderStays := slices.Contains(voters, m.Leader)
-	switch to := o.findSuccessor(m, voters); {
+	switch to := j.findSuccessor(m, voters); {
 	case leaderStays && len(change.Promote)+len(change.Remove) == 0:
 		return false
 	case !leaderStays && to != 0:
-		o.transferLeadership(consensus.GroupID(g.Group), to)
+		j.transferLeadership(to)
 	case late != "":
-		o.skipGroup("group %d: waits until %s has caught up", g.Group, late)
+		j.wait("group %d: waits until %s has caught up", g.Group, late)
 	case down != "" && takesVoteFromUp:
-		o.skipGroup("group %d: waits for %s, which does not answer", g.Group, down)
+		j.wait("group %d: waits for %s, which does not answer", g.Group, down)
 	case len(change.Promote)+len(change.Remove) == 0:
-		o.skipGroup("group %d has nobody who is up to lead it in place of %s", g.Group, o.system.findNode(m.Leader).GetName())
+		j.wait("group %d has nobody who is up to lead it in place of %s", g.Group, j.system.findNode(m.Leader).GetName())
 	default:
-		o.changeMembers(g, m, change)
+		j.changeMembers(g, m, change)
 	}
 	return true
 }
@@ -286,51 +384,66 @@ func (o *clusterController) findSuccessor(m *shardpb.Members, of []uint64) uint6
 	return 0
 }
 
-func (o *clusterController) proposePlacement(group, node uint64, gone bool) {
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_PlaceReplica{PlaceReplica: &shardpb.PlaceReplica{Group: group, Node: node, Removed: gone}}})
+func (j *replicaJob) proposePlacement(node uint64, gone bool) {
+	j.replicaPlan.hasActed, j.waitingDetail = true, ""
+	place := &shardpb.PlaceReplica{Group: j.group, Node: node, Removed: gone}
+	j.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_PlaceReplica{PlaceReplica: place}})
 }
 
 // changeMembers asks a group's leader to change its members, unless they are not m any more. The
 // next comparison shows whether the leader has done so.
-func (o *clusterController) changeMembers(g *shardpb.Group, m *shardpb.Members, c consensus.MemberChange) {
-	askGroupLeader(o, consensus.GroupID(g.Group), &routing.Message{Query: routing.EncodeMemberChange(c, m.Applied)}, controllerStepTimeout, func(_ *shardpb.SystemApplied, err error) {
+func (j *replicaJob) changeMembers(g *shardpb.Group, m *shardpb.Members, c consensus.MemberChange) {
+	j.replicaPlan.hasActed = true
+	id, query := consensus.GroupID(g.Group), &routing.Message{Query: routing.EncodeMemberChange(c, m.Applied)}
+	askGroupLeader(&j.worker, id, query, j.stepTimeout(), func(_ *shardpb.SystemApplied, err error) {
 		if err != nil {
-			o.skipGroup("group %d: waits to %s", g.Group, c)
+			j.wait("group %d: waits to %s", g.Group, c)
+			return
 		}
+		j.waitingDetail, j.failures = "", 0
 	})
 }
 
-func (o *clusterController) transferLeadership(group consensus.GroupID, to uint64) {
-	askGroupLeader(o, group, &routing.Message{Query: &shardpb.TransferLeaderQuery{Node: to}}, controllerStepTimeout, func(*shardpb.SystemApplied, error) { o.retryLater() })
+// transferLeadership asks a group's leader to hand over. The next comparison shows whether it has done so.
+func (j *replicaJob) transferLeadership(to uint64) {
+	j.replicaPlan.hasActed = true
+	id, query := consensus.GroupID(j.group), &routing.Message{Query: &shardpb.TransferLeaderQuery{Node: to}}
+	askGroupLeader(&j.worker, id, query, j.stepTimeout(), func(*shardpb.SystemApplied, error) { j.retryLater() })
 }
 
-// reportWaiting shows the reason of a delay in the change's details, and schedules a retry.
-func (o *clusterController) reportWaiting(detail string) {
-	o.retryLater()
-	if c := o.system.currentChange(); c != nil && c.Detail != detail {
-		o.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: c.State, Detail: detail})
+// describeDrain says what a drained node still has, or returns "".
+func (o *clusterController) describeDrain(n *shardpb.Node) string {
+	kept := count(o.system.State.Groups, func(g *shardpb.Group) bool { return slices.Contains(g.Replicas, n.Id) })
+	if kept == 0 {
+		return ""
 	}
+	detail := fmt.Sprintf("%d of its replicas could not move, because no other node can take them", kept)
+	if led := count(o.replicaPlan.jobs, func(j *replicaJob) bool { return j.leader == n.Id }); led > 0 {
+		detail += fmt.Sprintf(", and it still leads %d of those groups", led)
+	}
+	return detail
 }
 
 // finishNodeChange ends a change when all replicas are in their places. For a removal it
 // first retires the node.
-func (o *clusterController) finishNodeChange(c *shardpb.Change) {
-	switch n := o.system.findNode(c.Node); {
+func (w *worker) finishNodeChange(c *shardpb.Change) {
+	switch n := w.system.findNode(c.Node); {
+	case c.Kind == shardpb.ChangeKind_CHANGE_DRAIN_NODE && !c.Cancelled && n != nil:
+		w.endChange(c, w.describeDrain(n))
 	case c.Kind != shardpb.ChangeKind_CHANGE_REMOVE_NODE || c.Cancelled:
-		o.endChange(c, "")
+		w.endChange(c, "")
 	case n == nil:
-		o.endChange(c, ring.DescribeTolerance(o.system.countActiveNodes(c.Node), int(o.system.State.Replication))+" now")
+		w.endChange(c, ring.DescribeTolerance(w.system.countActiveNodes(c.Node), int(w.system.State.Replication))+" now")
 	case !n.Retired:
-		o.retireDeadline = o.now + retireTimeout
-		o.proposeRetirement(n.Id, false)
-	case slices.Contains(o.system.State.System.Replicas, n.Id):
-		o.schedulerProgress = schedulerProgress{} // the node does not belong to the goal any more
-		o.retryLater()
+		w.retireDeadline = w.now + w.scaled(retireTimeout)
+		w.proposeRetirement(n.Id, false)
+	case slices.Contains(w.system.State.System.Replicas, n.Id):
+		w.retryLater() // it leaves the system group at retireDeadline
 	default:
-		o.proposeRetirement(n.Id, true)
+		w.proposeRetirement(n.Id, true)
 	}
 }
 
-func (o *clusterController) proposeRetirement(node uint64, gone bool) {
-	o.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RetireNode{RetireNode: &shardpb.RetireNode{Node: node, Forget: gone}}})
+func (w *worker) proposeRetirement(node uint64, gone bool) {
+	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RetireNode{RetireNode: &shardpb.RetireNode{Node: node, Forget: gone}}})
 }

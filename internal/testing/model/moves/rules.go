@@ -58,7 +58,7 @@ const (
 	// RememberedApart (R1): numbers are remembered for each range; moves of other ranges
 	// do not change them.
 	RememberedApart
-	// OneMoveAtATime (R23): a move is opened only when the previous one is over.
+	// OneMoveAtATime (R23): a move is opened only when the previous one of its groups is over.
 	OneMoveAtATime
 
 	// FrozenRefusesClients (R7): a frozen range refuses commands of clients.

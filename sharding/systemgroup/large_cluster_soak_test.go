@@ -1,0 +1,10 @@
+//go:build soak
+
+package systemgroup
+
+import (
+	"testing"
+	"time"
+)
+
+func TestHundredNodes(t *testing.T) { testGrowthAndReplacement(t, 100, 1000, 15*time.Minute) }

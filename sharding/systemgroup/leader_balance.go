@@ -1,0 +1,102 @@
+package systemgroup
+
+import (
+	"slices"
+	"time"
+
+	"lockd/consensus"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+const (
+	// maxLeaderTransfers limits the transfers after one inspection, and leaderPause is the time until the next one.
+	maxLeaderTransfers = 256
+	leaderPause        = 2 * time.Second
+	// A group is transferred at most maxTransfersPerGroup times in a transferWindow. Each transfer pauses its
+	// writes, and a node that keeps losing its leaderships would otherwise get them back for ever.
+	maxTransfersPerGroup = 3
+	transferWindow       = 10 * time.Minute
+)
+
+// leaderBalancer is what the controller has done for the balance of leaders since the cluster became calm.
+type leaderBalancer struct {
+	calmSince    time.Duration
+	hasInspected bool // since balancing is allowed
+	transfers    map[consensus.GroupID]int
+	windowEndsAt time.Duration
+}
+
+// mayBalance reports whether the cluster has been calm for long enough.
+func (o *clusterController) mayBalance() bool {
+	after := o.system.config.BalanceAfter
+	return after != 0 && o.now >= o.balancer.calmSince+after
+}
+
+// balanceLeaders transfers leaderships until no node leads two groups more than another that could lead one of them.
+func (w *worker) balanceLeaders(groups []ledGroup) {
+	b := &w.balancer
+	if w.now >= b.windowEndsAt {
+		b.transfers, b.windowEndsAt = make(map[consensus.GroupID]int), w.now+transferWindow
+	}
+	isEligible := make(map[uint64]bool)
+	for _, n := range w.system.State.Nodes {
+		isEligible[n.Id] = IsLeaderEligible(n)
+	}
+	transfers := planTransfers(groups, func(t leaderTransfer) bool {
+		return isEligible[t.to] && b.transfers[t.group] < maxTransfersPerGroup
+	})
+	var queries []groupQuery
+	for _, t := range transfers {
+		// The transfer of the system group ends this controller, and with it the other transfers.
+		if t.group != routing.SystemGroup || len(transfers) == 1 {
+			b.transfers[t.group]++
+			queries = append(queries, groupQuery{t.group, &shardpb.TransferLeaderQuery{Node: t.to}})
+		}
+	}
+	if len(queries) > 0 {
+		// The next inspection shows which transfers have happened.
+		queryGroups(w, queries, func([]*shardpb.SystemApplied) { w.inspectAt = w.now + w.scaled(leaderPause) })
+	}
+}
+
+type leaderTransfer struct {
+	group consensus.GroupID
+	to    uint64
+}
+
+// planTransfers returns transfers, at most one for each group, that make the numbers of led groups more even. Each
+// one narrows a difference of at least two, so a balanced cluster stays as it is. Earlier groups are preferred.
+func planTransfers(groups []ledGroup, isAllowed func(leaderTransfer) bool) (transfers []leaderTransfer) {
+	type candidate struct {
+		leaderTransfer
+		from uint64
+	}
+	var candidates []candidate
+	led := make(map[uint64]int)
+	for _, g := range groups {
+		led[g.Leader]++
+		for _, to := range g.Voters {
+			t := leaderTransfer{consensus.GroupID(g.Group.Group), to}
+			if to != g.Leader && slices.Contains(g.CaughtUp, to) && isAllowed(t) {
+				candidates = append(candidates, candidate{t, g.Leader})
+			}
+		}
+	}
+	for len(transfers) < maxLeaderTransfers {
+		best, most := candidate{}, 1
+		for _, c := range candidates {
+			if gain := led[c.from] - led[c.to]; gain > most {
+				best, most = c, gain
+			}
+		}
+		if best == (candidate{}) {
+			break
+		}
+		led[best.from]--
+		led[best.to]++
+		transfers = append(transfers, best.leaderTransfer)
+		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.group == best.group })
+	}
+	return transfers
+}

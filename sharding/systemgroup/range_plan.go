@@ -1,0 +1,160 @@
+package systemgroup
+
+import (
+	"slices"
+	"time"
+
+	"lockd/consensus"
+	"lockd/sharding/ring"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// A change of the groups is a list of shifts, which follows from the rings before and after the change. Each shift
+// takes one or more moves (range_mover.go). This file decides which moves are opened.
+
+const (
+	// maxRangesPerMove and maxRecordsPerMove limit a move, because its two groups serve
+	// no requests while they export and import the records, some microseconds for each. A
+	// single namespace may have more.
+	maxRangesPerMove  = 64
+	maxRecordsPerMove = 2000
+	// maxOpenMoves limits the moves at a time. All their chunks pass through the controller's node.
+	maxOpenMoves = 16
+)
+
+// rangeGoal is all that the ring after a change depends on.
+type rangeGoal struct {
+	changeID    uint64
+	isCancelled bool
+	lastGroup   uint64
+}
+
+// rangePlan is the state of the change of groups that is under way.
+type rangePlan struct {
+	goal           rangeGoal
+	shifts         []ring.Move   // a shift stays until the ring shows that all of it has moved
+	movers         []*rangeMover // of the moves in the log, and of those that are being opened
+	silentGroups   map[consensus.GroupID]silentGroup
+	cancelledMoves int
+}
+
+// silentGroup is a group that did not respond before a move. It is left alone for a while, because each attempt
+// keeps the other group from its moves.
+type silentGroup struct {
+	failures int
+	retryAt  time.Duration
+}
+
+// advanceMoves begins the next step of each move in the log.
+func (o *clusterController) advanceMoves() {
+	p, moves := &o.rangePlan, o.system.State.Moves
+	p.movers = slices.DeleteFunc(p.movers, func(r *rangeMover) bool {
+		return !slices.ContainsFunc(moves, r.carries) && r.isReady() // a refused move keeps its groups for a pause
+	})
+	for i, m := range moves {
+		// A restored cluster can begin with several moves of one group.
+		if slices.ContainsFunc(moves[:i], func(e *shardpb.Move) bool { return o.system.blocksMove(e, m.From, m.To) }) {
+			continue
+		}
+		r := find(p.movers, func(r *rangeMover) bool { return r.carries(m) })
+		if r == nil {
+			r = o.addMover(m.From, m.To)
+		}
+		if r.isReady() {
+			r.advanceMove(m)
+		}
+	}
+}
+
+func (o *clusterController) addMover(from, to uint64) *rangeMover {
+	r := &rangeMover{worker: worker{clusterController: o}, from: from, to: to}
+	o.rangePlan.movers = append(o.rangePlan.movers, r)
+	return r
+}
+
+// carries reports whether m is the mover's move. Until its first step, a mover knows only the two groups.
+func (r *rangeMover) carries(m *shardpb.Move) bool {
+	if r.progress.moveNumber != 0 {
+		return r.progress.moveNumber == m.Number
+	}
+	return r.from == m.From && r.to == m.To
+}
+
+// moveRanges opens moves between groups that have none. It returns true when the ring is that of the change's goal,
+// and all moves are closed.
+func (o *clusterController) moveRanges(c *shardpb.Change) (isDone bool) {
+	p, s := &o.rangePlan, o.system.State
+	goal := rangeGoal{c.Id, c.Cancelled, s.LastGroup}
+	if p.goal != goal {
+		*p = rangePlan{movers: p.movers, silentGroups: make(map[consensus.GroupID]silentGroup)}
+	}
+	if p.goal == goal {
+		o.openMoves(c)
+	}
+	// The ring is compared again at the end, because a move of an earlier goal may have been committed meanwhile.
+	if p.goal != goal || len(p.shifts)+len(p.movers) == 0 {
+		p.goal, p.shifts = goal, o.system.ring.MovesTo(targetRing(s, c), maxRangesPerMove)
+		o.openMoves(c)
+	}
+	return len(p.shifts)+len(p.movers)+len(s.Moves) == 0
+}
+
+// openMoves starts a mover for each shift whose groups are free, up to the limit, and drops the finished shifts.
+func (o *clusterController) openMoves(c *shardpb.Change) {
+	p, limit := &o.rangePlan, maxOpenMoves
+	if o.system.State.Format < concurrentChangesFormat {
+		limit = 1
+	}
+	if len(p.movers) >= limit {
+		return
+	}
+	isBusy := make(map[consensus.GroupID]bool)
+	for _, r := range p.movers {
+		isBusy[consensus.GroupID(r.from)], isBusy[consensus.GroupID(r.to)] = true, true
+	}
+	for id, g := range p.silentGroups {
+		isBusy[id] = isBusy[id] || !o.isDue(g.retryAt)
+	}
+	p.shifts = slices.DeleteFunc(p.shifts, func(s ring.Move) (isFinished bool) {
+		if len(p.movers) >= limit || isBusy[s.From] || isBusy[s.To] {
+			return false
+		}
+		if s.Ranges = o.system.ring.OwnedParts(s.Ranges, s.From); len(s.Ranges) == 0 {
+			return true
+		}
+		isBusy[s.From], isBusy[s.To] = true, true
+		o.addMover(uint64(s.From), uint64(s.To)).open(c, s)
+		return false
+	})
+}
+
+// open opens a move, but only if the receiving group responds: otherwise the ranges would be frozen in vain.
+func (r *rangeMover) open(c *shardpb.Change, s ring.Move) {
+	within := r.stepTimeout()
+	probe := &routing.Message{Query: &shardpb.ExportedChunkQuery{}}
+	size := &routing.Message{Query: &shardpb.CountQuery{Ranges: s.Ranges, MaxRecords: maxRecordsPerMove}}
+	askGroupLeader(&r.worker, s.To, probe, within, func(_ *shardpb.ExportedChunk, err error) {
+		if err != nil {
+			r.avoidGroup(s.To)
+			return
+		}
+		askGroupLeader(&r.worker, s.From, size, within, func(n *shardpb.Count, err error) {
+			if err != nil || len(n.Ranges) == 0 {
+				r.avoidGroup(s.From)
+				return
+			}
+			delete(r.rangePlan.silentGroups, s.From)
+			delete(r.rangePlan.silentGroups, s.To)
+			r.records = n.Records
+			m := &shardpb.Move{Change: c.Id, From: r.from, To: r.to, Ranges: n.Ranges, Namespaces: n.Namespaces}
+			r.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_OpenMove{OpenMove: &shardpb.OpenMove{Move: m}}})
+		})
+	})
+}
+
+func (o *clusterController) avoidGroup(id consensus.GroupID) {
+	g := o.rangePlan.silentGroups[id]
+	pause := o.scaled(backoff(maxRetryPause/2, controllerStepTimeout, g.failures))
+	o.rangePlan.silentGroups[id] = silentGroup{failures: g.failures + 1, retryAt: o.now + pause}
+}
