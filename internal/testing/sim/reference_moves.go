@@ -52,6 +52,9 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 	case *shardpb.SystemCommand_OpenMove:
 		step = protocolStep{name: "open move", move: e.Index}
 		s.eventCounts["moves opened"]++
+		if len(w.topology.ActiveMoves) > 1 {
+			s.eventCounts["moves opened beside others"]++
+		}
 	case *shardpb.SystemCommand_EndMove:
 		number := op.EndMove.Number
 		c := w.followedMoves[number]
