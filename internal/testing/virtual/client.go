@@ -32,7 +32,7 @@ func (c *virtualCluster) newClient(name string) *virtualClient {
 
 func (c *virtualCluster) restAddresses() (addrs []string) {
 	for _, n := range c.nodes {
-		addrs = append(addrs, n.name+restPort)
+		addrs = append(addrs, n.host()+restPort)
 	}
 	return addrs
 }
@@ -64,7 +64,7 @@ func (c *virtualClient) sendRequest(ctx context.Context, method string, n *virtu
 	ctx, cancel := context.WithTimeout(ctx, longestRequest)
 	defer cancel()
 	a.SentAt = time.Now()
-	a.RESTAnswer, _, a.err = users.ReadAnswer(c.restClient.SendTo(ctx, n.name+restPort, client.Request{Method: method, Path: path, IdempotencyKey: key, Body: body}))
+	a.RESTAnswer, _, a.err = users.ReadAnswer(c.restClient.SendTo(ctx, n.host()+restPort, client.Request{Method: method, Path: path, IdempotencyKey: key, Body: body}))
 	a.ReceivedAt = time.Now()
 	return a
 }

@@ -1,6 +1,7 @@
 package virtual
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -32,6 +33,7 @@ const (
 // virtualNode is a host with its disk and its current process, if any.
 type virtualNode struct {
 	name    string
+	movedTo string // the host part of its addresses, if that is not its name
 	cluster *virtualCluster
 	disk    *virtualDisk
 	process atomic.Pointer[nodeProcess]
@@ -48,6 +50,9 @@ type nodeProcess struct {
 	fatalError       chan error     // gets the error with which a real process would exit
 }
 
+// host returns the host part of the node's addresses.
+func (n *virtualNode) host() string { return cmp.Or(n.movedTo, n.name) }
+
 // startProcess starts a process. The node is not ready yet when startProcess returns.
 func (n *virtualNode) startProcess() {
 	c := n.cluster
@@ -63,9 +68,9 @@ func (n *virtualNode) startProcess() {
 	}
 	log := c.clusterLogs.nodeLogger(n.name)
 	config := sharding.Config{
-		Name: n.name, Hello: transport.Hello{Listen: n.name + restPort, PeerListen: n.name + peerPort, Version: "virtual"},
+		Name: n.name, Hello: transport.Hello{Listen: n.host() + restPort, PeerListen: n.host() + peerPort, Version: "virtual"},
 		Cluster:  systemgroup.Config{InitialMembers: c.initialMembers, GroupCount: 3},
-		Listener: p.networkInterface.Listen(n.name + peerPort), Dialer: p.networkInterface.Dial,
+		Listener: p.networkInterface.Listen(n.host() + peerPort), Dialer: p.networkInterface.Dial,
 		Store: n.disk, Heartbeat: heartbeatInterval, ElectionTimeout: electionTimeout, SnapshotBytes: snapshotBytes,
 		Fatal: fatal, Logger: log,
 	}
@@ -76,7 +81,7 @@ func (n *virtualNode) startProcess() {
 		c.t.Fatalf("%s: %v", n.name, err)
 	}
 	p.restAPI = httpapi.New(httpapi.Config{
-		Config: guard.Config{Logger: log, AllowedHosts: []string{n.name}}, ClusterID: p.clusterNode.ClusterID,
+		Config: guard.Config{Logger: log, AllowedHosts: []string{n.host()}}, ClusterID: p.clusterNode.ClusterID,
 	}, p.clusterNode)
 	p.httpServer = httpapi.NewHTTPServer(p.restAPI)
 	p.httpServer.ConnState = func(_ net.Conn, state http.ConnState) {
@@ -87,7 +92,7 @@ func (n *virtualNode) startProcess() {
 			p.serverConns.Done()
 		}
 	}
-	rest := p.networkInterface.Listen(n.name + restPort)
+	rest := p.networkInterface.Listen(n.host() + restPort)
 	p.serverConns.Go(func() { _ = p.httpServer.Serve(rest) }) // ends when the process closes its listener
 	n.process.Store(p)
 }

@@ -118,6 +118,10 @@ var clusterFaults = slices.Concat(commonFaults(), []clusterFault{
 			n.crashProcess(true)
 		}
 	}},
+	{"two swap addresses", 0, func(c *virtualCluster, leader *virtualNode) {
+		rotateAddresses(leader, c.otherNodes(leader)[0])
+	}},
+	{"all addresses rotate", 0, func(c *virtualCluster, _ *virtualNode) { rotateAddresses(c.nodes...) }},
 	{"slow disk", 0, func(_ *virtualCluster, leader *virtualNode) { leader.disk.delaySyncs(100 * time.Millisecond) }},
 	{"slow links", 0, func(c *virtualCluster, leader *virtualNode) {
 		for _, o := range c.otherNodes(leader) {

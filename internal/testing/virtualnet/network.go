@@ -41,6 +41,7 @@ type networkRoute struct{ from, to string }
 type RouteCondition struct {
 	IsCut      bool
 	ExtraDelay time.Duration
+	Jitter     time.Duration // each segment is delayed by up to this much more
 }
 
 // New returns a network whose latencies are drawn from seed. Create and close it inside the bubble.
@@ -81,7 +82,7 @@ func (n *Network) announceChange() {
 func (n *Network) arrivalTime(r networkRoute) time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	jitter := time.Duration(n.random.Int64N(int64(maxLatency - minLatency)))
+	jitter := time.Duration(n.random.Int64N(int64(maxLatency - minLatency + n.routeConditions[r].Jitter)))
 	return time.Now().Add(n.routeConditions[r].ExtraDelay + minLatency + jitter)
 }
 
@@ -144,7 +145,7 @@ func (c *Interface) DetachHost(powerLoss bool) {
 	c.endLifetime()
 }
 
-// Listen opens an address of this host, such as "n1:80".
+// Listen opens an address, such as "n1:80". It may be one that another host had.
 func (c *Interface) Listen(addr string) net.Listener {
 	l := &virtualListener{networkInterface: c, addr: hostAddress(addr), acceptQueue: make(chan net.Conn)}
 	l.lifetime, l.endLifetime = context.WithCancel(c.lifetime)
@@ -161,6 +162,11 @@ func (c *Interface) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, err
 	}
 	n := c.network
+	n.mu.Lock()
+	if l := n.listeners[addr]; l != nil {
+		host = l.networkInterface.host // routes lead to hosts, whichever address they have now
+	}
+	n.mu.Unlock()
 	for _, r := range []networkRoute{{c.host, host}, {host, c.host}} {
 		if err := n.awaitRoute(ctx, r); err != nil {
 			return nil, err
