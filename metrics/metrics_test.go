@@ -35,6 +35,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddPeerMetrics(func() []PeerSample { return []PeerSample{{Node: "n2", Connected: true, SentMessages: 5}} })
 	m.AddCertificate("peer", func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddAccessTokens(func() time.Time { return time.Now().Add(time.Hour) })
+	m.AddMemoryMetrics(func() MemorySample { return MemorySample{Budget: 1 << 30, Records: 1 << 20} })
 	m.AddDeadlocks(func() int { return 1 })
 	m.CountDroppedLine()
 	m.CountQuotaRefusal("")

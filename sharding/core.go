@@ -231,6 +231,9 @@ func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupI
 	switch _, asksAdopted := query.(*shardpb.AdoptedQuery); {
 	case err != nil:
 		answered(nil, err)
+	case req.GetFullNotice() != nil:
+		c.NoteFullNode(from, req.GetFullNotice().GroupBytes)
+		answered(&shardpb.Adopted{}, nil)
 	case asksAdopted:
 		answered(c.newAdopted(g), nil)
 	case g == nil:

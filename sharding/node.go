@@ -59,6 +59,9 @@ type Config struct {
 	// IsInsecure is shown in api.Cluster.
 	IsInsecure bool
 
+	// MemoryBytes is the budget for the records, events and cached logs of all replicas here; 0 means none.
+	MemoryBytes int64
+
 	Quotas          routing.Quotas
 	Heartbeat       time.Duration // as in consensus.Config
 	ElectionTimeout time.Duration
@@ -214,6 +217,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if !certificates.ProveNames() {
 		n.backgroundWork.Go(func() { n.keepCertificate(ctx) })
 	}
+	n.backgroundWork.Go(func() { n.keepMemoryBudget(ctx) })
 	n.backgroundWork.Go(func() { n.collectGoals(ctx) })
 	return n, nil
 }

@@ -101,6 +101,8 @@ type QuotaConfig struct {
 	// GroupBytes is the memory of a group's records above which this node's clients get no
 	// new leases and locks there; 0: defaultMaxGroupBytes.
 	GroupBytes ByteSize
+	// NodeBytes is the memory budget of all replicas on this node; 0: see Config.memoryBudget.
+	NodeBytes ByteSize
 	// CallerLeases, CallerWaits and CallerRate are the quotas of callers with the same name:
 	// leases in each group, requests that wait here, and requests per second. 0: none.
 	CallerLeases, CallerWaits, CallerRate int
@@ -168,6 +170,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
 		"maximum memory `size` of a group's leases and locks, at which new ones are refused; 0: 1/16 of the "+
 			"machine's or container's memory")
+	f.Var(&c.Quotas.NodeBytes, "max-node-bytes",
+		"maximum memory `size` of the leases, locks, events and cached logs of all replicas on this node; 0: 5/16 of "+
+			"the machine's or container's memory, or 5 times --max-group-bytes if that is more")
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
 		"maximum `number` of leases per caller name in each group; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits,
@@ -223,6 +228,7 @@ const (
 	maxMissedHeartbeats = 4 // more missed heartbeats may start an election
 	minSnapshotAfter    = 1 << 20
 	minMaxGroupBytes    = 1 << 20
+	minMaxNodeBytes     = 1 << 20
 )
 
 // Validate returns all problems of c at once, each with the name of the setting.
@@ -284,6 +290,9 @@ func (c Config) Validate() error {
 	}
 	if c.Quotas.GroupBytes > lease.MaxGroupBytes || c.Quotas.GroupBytes != 0 && c.Quotas.GroupBytes < minMaxGroupBytes {
 		report("max-group-bytes", "%v is neither 0 nor from %v to %v", c.Quotas.GroupBytes, ByteSize(minMaxGroupBytes), ByteSize(lease.MaxGroupBytes))
+	}
+	if c.Quotas.NodeBytes != 0 && c.Quotas.NodeBytes < minMaxNodeBytes {
+		report("max-node-bytes", "%v is neither 0 nor at least %v", c.Quotas.NodeBytes, ByteSize(minMaxNodeBytes))
 	}
 	for _, quota := range []struct {
 		setting string

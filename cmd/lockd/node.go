@@ -56,7 +56,8 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure,
 		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},
 		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
-		DataGroups: datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
+		MemoryBytes: c.memoryBudget(memorySize()),
+		DataGroups:  datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
 		Observer: consensus.Observer{
 			Fsync:   m.ObserveFsync,
 			Applied: func(id consensus.GroupID) func(time.Duration) { return m.ApplyObserver(uint64(id)) },
@@ -116,6 +117,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 		return disk.AvailBytes, err
 	}, c.lastBackup().read)
 	m.AddGroupMetrics(node.GroupSamples)
+	m.AddMemoryMetrics(node.MemorySample)
 	m.AddDeadlocks(node.DeadlockCount)
 	m.AddPeerMetrics(node.PeerSamples)
 }
@@ -123,7 +125,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 func (c Config) groupQuotas() routing.Quotas {
 	most := int64(c.Quotas.GroupBytes)
 	if most == 0 {
-		most = defaultMaxGroupBytes(readMemorySize("/proc/meminfo", "/sys/fs/cgroup/memory.max"))
+		most = defaultMaxGroupBytes(memorySize())
 	}
 	return routing.Quotas{GroupBytes: most, LeasesPerCaller: int64(c.Quotas.CallerLeases)}
 }
@@ -139,6 +141,17 @@ func (c Config) callerQuotas(maxConns int) guard.Quotas {
 func defaultMaxGroupBytes(memory int64) int64 {
 	return min(max(memory/16, minMaxGroupBytes), lease.MaxGroupBytes)
 }
+
+// memoryBudget returns --max-node-bytes or its default, which has room for the records of four full groups, and for
+// events and logs. It grows with --max-group-bytes, so that it does not undercut a limit that the operator has raised.
+func (c Config) memoryBudget(memory int64) int64 {
+	if c.Quotas.NodeBytes != 0 {
+		return int64(c.Quotas.NodeBytes)
+	}
+	return 5 * max(memory/16, int64(c.Quotas.GroupBytes), minMaxGroupBytes)
+}
+
+func memorySize() int64 { return readMemorySize("/proc/meminfo", "/sys/fs/cgroup/memory.max") }
 
 // assumedMemory is the size of the memory if the system does not tell it.
 const assumedMemory = 4 << 30

@@ -509,6 +509,9 @@ type Command struct {
 	// format 3.
 	MaxGroupBytes      int64 `protobuf:"varint,5,opt,name=max_group_bytes,json=maxGroupBytes,proto3" json:"max_group_bytes,omitempty"`
 	MaxLeasesPerCaller int64 `protobuf:"varint,6,opt,name=max_leases_per_caller,json=maxLeasesPerCaller,proto3" json:"max_leases_per_caller,omitempty"`
+	// The name of the node whose memory budget has lowered max_group_bytes. It only changes the
+	// text of a refusal, so replicas that do not know the field decide alike.
+	FullNode string `protobuf:"bytes,9,opt,name=full_node,json=fullNode,proto3" json:"full_node,omitempty"`
 	// For a client's command: its number in the session of the serving process. Without a key,
 	// the group remembers the outcome under it. Since format 5.
 	Request *Attempt `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
@@ -620,6 +623,13 @@ func (x *Command) GetMaxLeasesPerCaller() int64 {
 		return x.MaxLeasesPerCaller
 	}
 	return 0
+}
+
+func (x *Command) GetFullNode() string {
+	if x != nil {
+		return x.FullNode
+	}
+	return ""
 }
 
 func (x *Command) GetRequest() *Attempt {
@@ -5231,7 +5241,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x82\x11\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x9f\x11\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -5239,7 +5249,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x03key\x18\x03 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\x12\x16\n" +
 	"\x06format\x18\x04 \x01(\x04R\x06format\x12&\n" +
 	"\x0fmax_group_bytes\x18\x05 \x01(\x03R\rmaxGroupBytes\x121\n" +
-	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x121\n" +
+	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x12\x1b\n" +
+	"\tfull_node\x18\t \x01(\tR\bfullNode\x121\n" +
 	"\arequest\x18\a \x01(\v2\x17.lockd.lease.v1.AttemptR\arequest\x122\n" +
 	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12V\n" +
 	"\x14claim_initial_ranges\x18\n" +

@@ -2,6 +2,7 @@ package datagroup
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"sort"
 	"sync"
@@ -13,8 +14,8 @@ import (
 )
 
 // A feed drops events after feedKeepTime, and the oldest ones when it has more than
-// feedMaxBytes, so that a busy group cannot fill the memory. It always keeps the last
-// feedKeepEvents.
+// feedMaxBytes, so that a busy group cannot fill the memory. It keeps the last
+// feedKeepEvents, unless they exceed its part of the node's memory budget.
 const (
 	feedKeepTime   = 10 * time.Minute
 	feedKeepEvents = 10_000
@@ -34,6 +35,7 @@ type eventFeed struct {
 	nextBlock   uint64       // number of the next new block
 	eventCount  int
 	totalBytes  int
+	budgetBytes int64  // see LimitBytes
 	lastIndex   uint64 // index of the newest event
 	// trimmedIndex is the index up to which events were dropped.
 	trimmedIndex uint64
@@ -57,7 +59,7 @@ type feedBlock struct {
 }
 
 func newEventFeed() *eventFeed {
-	return &eventFeed{subscriptions: make(map[string]map[*Subscription]struct{})}
+	return &eventFeed{budgetBytes: math.MaxInt64, subscriptions: make(map[string]map[*Subscription]struct{})}
 }
 
 // resetToIndex drops all events when a snapshot has replaced the state. It has no events
@@ -133,6 +135,7 @@ func (f *eventFeed) blockWithRoom(now time.Duration, e *lease.Event) *feedBlock 
 	b := &feedBlock{encodedEvents: make([]byte, 0, max(feedBlockBytes, need))}
 	f.eventBlocks = append(f.eventBlocks, b)
 	f.nextBlock++
+	f.trimToBudget()
 	return b
 }
 
@@ -142,11 +145,38 @@ func (f *eventFeed) trimBlocks(now time.Duration) {
 		if f.eventCount-b.eventCount < feedKeepEvents || (b.lastEventAt+feedKeepTime > now && f.totalBytes < feedMaxBytes) {
 			return
 		}
-		f.eventCount -= b.eventCount
-		f.totalBytes -= len(b.encodedEvents)
-		f.trimmedIndex = b.lastIndex
-		f.eventBlocks[0] = nil
-		f.eventBlocks = f.eventBlocks[1:]
+		f.dropOldestBlock()
+	}
+}
+
+func (f *eventFeed) dropOldestBlock() {
+	b := f.eventBlocks[0]
+	f.eventCount -= b.eventCount
+	f.totalBytes -= len(b.encodedEvents)
+	f.trimmedIndex = b.lastIndex
+	f.eventBlocks[0] = nil
+	f.eventBlocks = f.eventBlocks[1:]
+}
+
+// Bytes returns the size of the events.
+func (f *eventFeed) Bytes() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return int64(f.totalBytes)
+}
+
+// LimitBytes drops the oldest events beyond a size, now and as the feed grows. The newest full block stays, so that
+// a subscriber that keeps up loses nothing. Any goroutine may call it.
+func (f *eventFeed) LimitBytes(bytes int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.budgetBytes = bytes
+	f.trimToBudget()
+}
+
+func (f *eventFeed) trimToBudget() {
+	for int64(f.totalBytes) > f.budgetBytes && len(f.eventBlocks) > 2 {
+		f.dropOldestBlock()
 	}
 }
 

@@ -134,6 +134,28 @@ func TestFeedIsBoundedInBytes(t *testing.T) {
 	}
 }
 
+func TestFeedFollowsTheNodeBudget(t *testing.T) {
+	const limit = 3 * feedBlockBytes
+	f := newEventFeed()
+	late := f.Subscribe("jobs", 0)
+	for i := uint64(1); i <= 9000; i++ {
+		f.recordEvent(0, event(i, "jobs", "l"))
+	}
+	f.LimitBytes(limit)
+	if f.Bytes() > limit {
+		t.Fatalf("%d bytes", f.Bytes())
+	}
+	if _, lost := drain(late); !lost {
+		t.Error("a subscriber is not notified of the dropped events")
+	}
+	for i := uint64(9001); i <= 20_000; i++ {
+		f.recordEvent(0, event(i, "jobs", "l"))
+		if got, lost := drain(late); lost || len(got) != 1 || f.Bytes() > limit+feedBlockBytes {
+			t.Fatalf("event %d: got %v, lost %v, %d bytes", i, got, lost, f.Bytes())
+		}
+	}
+}
+
 func TestSnapshotInTheMiddleIsALoss(t *testing.T) {
 	f := newEventFeed()
 	s := f.Subscribe("jobs", 0)

@@ -42,6 +42,7 @@ type Requests struct {
 	AdoptedTopology *TopologyCache
 	remoteLeaders   remoteLeaders // of groups without a replica here
 	session         clientSession
+	fullNodes       fullNodes
 
 	// Dispatch runs the requests of this node's group leaders to other groups, as Run does.
 	// LocalReplica returns this node's replica of a group, or nil. Peers are the other nodes.
@@ -237,6 +238,7 @@ func (c *Requests) AddQuotas(cmd *leasepb.Command) {
 	switch cmd.Op.(type) {
 	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare:
 		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = c.Quotas.GroupBytes, c.Quotas.LeasesPerCaller
+		c.lowerQuotaForFullNodes(cmd)
 	}
 }
 

@@ -484,6 +484,7 @@ type Request struct {
 	//	*Request_Waits
 	//	*Request_Deadlocks
 	//	*Request_Acquire
+	//	*Request_FullNotice
 	Ask           isRequest_Ask `protobuf_oneof:"ask"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -756,6 +757,15 @@ func (x *Request) GetAcquire() *AcquireQuery {
 	return nil
 }
 
+func (x *Request) GetFullNotice() *FullNotice {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_FullNotice); ok {
+			return x.FullNotice
+		}
+	}
+	return nil
+}
+
 type isRequest_Ask interface {
 	isRequest_Ask()
 }
@@ -857,6 +867,10 @@ type Request_Acquire struct {
 	Acquire *AcquireQuery `protobuf:"bytes,26,opt,name=acquire,proto3,oneof"` // since format 4
 }
 
+type Request_FullNotice struct {
+	FullNotice *FullNotice `protobuf:"bytes,27,opt,name=full_notice,json=fullNotice,proto3,oneof"`
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -905,6 +919,8 @@ func (*Request_Deadlocks) isRequest_Ask() {}
 
 func (*Request_Acquire) isRequest_Ask() {}
 
+func (*Request_FullNotice) isRequest_Ask() {}
+
 // AcquireQuery asks the home group of a lease to acquire locks in another group without a
 // transaction. The answer is a Result.
 type AcquireQuery struct {
@@ -951,6 +967,53 @@ func (x *AcquireQuery) GetCommand() *leasepb.Command {
 	return nil
 }
 
+// FullNotice says that the sender has used up its memory budget. Every node takes it, and
+// responds with an empty Adopted. Nodes of earlier versions refuse it.
+type FullNotice struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to which size each group with a replica on the sender may grow. 0: it has room again.
+	GroupBytes    int64 `protobuf:"varint,1,opt,name=group_bytes,json=groupBytes,proto3" json:"group_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FullNotice) Reset() {
+	*x = FullNotice{}
+	mi := &file_shard_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FullNotice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FullNotice) ProtoMessage() {}
+
+func (x *FullNotice) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FullNotice.ProtoReflect.Descriptor instead.
+func (*FullNotice) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FullNotice) GetGroupBytes() int64 {
+	if x != nil {
+		return x.GroupBytes
+	}
+	return 0
+}
+
 // AdoptedQuery requests the index of the last topology that a node has adopted. Every node
 // answers it, whoever leads.
 type AdoptedQuery struct {
@@ -961,7 +1024,7 @@ type AdoptedQuery struct {
 
 func (x *AdoptedQuery) Reset() {
 	*x = AdoptedQuery{}
-	mi := &file_shard_proto_msgTypes[2]
+	mi := &file_shard_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1036,7 @@ func (x *AdoptedQuery) String() string {
 func (*AdoptedQuery) ProtoMessage() {}
 
 func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[2]
+	mi := &file_shard_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -986,7 +1049,7 @@ func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptedQuery.ProtoReflect.Descriptor instead.
 func (*AdoptedQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{2}
+	return file_shard_proto_rawDescGZIP(), []int{3}
 }
 
 type Adopted struct {
@@ -999,7 +1062,7 @@ type Adopted struct {
 
 func (x *Adopted) Reset() {
 	*x = Adopted{}
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1074,7 @@ func (x *Adopted) String() string {
 func (*Adopted) ProtoMessage() {}
 
 func (x *Adopted) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1087,7 @@ func (x *Adopted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopted.ProtoReflect.Descriptor instead.
 func (*Adopted) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{3}
+	return file_shard_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Adopted) GetIndex() uint64 {
@@ -1059,7 +1122,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1134,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1147,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{4}
+	return file_shard_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -1149,7 +1212,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1224,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1237,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{5}
+	return file_shard_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -1207,7 +1270,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1282,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1295,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{6}
+	return file_shard_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -1253,7 +1316,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1328,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1341,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{7}
+	return file_shard_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -1308,7 +1371,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1383,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1396,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{8}
+	return file_shard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -1384,7 +1447,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1459,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1472,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -1453,7 +1516,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1528,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1541,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -1513,7 +1576,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1588,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1601,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -1564,7 +1627,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1639,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1652,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -1604,7 +1667,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1679,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1692,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -1655,7 +1718,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1730,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1743,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 type NamespacesQuery struct {
@@ -1693,7 +1756,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1705,7 +1768,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1718,7 +1781,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -1763,7 +1826,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1775,7 +1838,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1788,7 +1851,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -2069,7 +2132,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2144,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2157,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -2130,7 +2193,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2142,7 +2205,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2155,7 +2218,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -2199,7 +2262,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2211,7 +2274,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2224,7 +2287,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -2264,7 +2327,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2339,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2352,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -2362,7 +2425,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2374,7 +2437,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2387,7 +2450,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -2444,7 +2507,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2456,7 +2519,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2469,7 +2532,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -2503,7 +2566,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2578,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2591,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -2552,7 +2615,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2564,7 +2627,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2577,7 +2640,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -2631,7 +2694,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2706,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +2719,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -2710,7 +2773,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2785,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2798,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -2755,7 +2818,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2767,7 +2830,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2780,7 +2843,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -2803,7 +2866,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +2878,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +2891,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -2891,7 +2954,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +2966,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +2979,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -3219,7 +3282,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3294,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3307,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -3291,7 +3354,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3303,7 +3366,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3316,7 +3379,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3380,7 +3443,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3455,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3468,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -3453,7 +3516,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3528,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +3541,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -3587,7 +3650,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +3662,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +3675,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -3663,7 +3726,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3738,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3751,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -3724,7 +3787,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3799,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3749,7 +3812,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -3781,7 +3844,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3856,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3869,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -3852,7 +3915,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +3927,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +3940,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -3918,7 +3981,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3930,7 +3993,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3943,7 +4006,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -3965,7 +4028,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3977,7 +4040,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3990,7 +4053,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Access) GetSecured() bool {
@@ -4028,7 +4091,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4103,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4116,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AccessToken) GetId() string {
@@ -4109,7 +4172,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4184,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4197,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -4168,7 +4231,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4180,7 +4243,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4193,7 +4256,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -4256,7 +4319,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +4331,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +4344,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -4311,7 +4374,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4323,7 +4386,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4336,7 +4399,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -4391,7 +4454,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4403,7 +4466,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4416,7 +4479,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -4504,7 +4567,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4579,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4592,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Node) GetId() uint64 {
@@ -4637,7 +4700,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4649,7 +4712,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4662,7 +4725,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -4706,7 +4769,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4718,7 +4781,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4731,7 +4794,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -4766,7 +4829,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4778,7 +4841,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4791,7 +4854,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -4818,7 +4881,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4830,7 +4893,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4843,7 +4906,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -4890,7 +4953,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +4965,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +4978,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Change) GetId() uint64 {
@@ -5096,7 +5159,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5171,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5184,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -5144,7 +5207,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5156,7 +5219,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5232,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -5210,7 +5273,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5222,7 +5285,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5235,7 +5298,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -5256,7 +5319,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5268,7 +5331,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5281,7 +5344,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5308,7 +5371,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5320,7 +5383,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5396,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5361,7 +5424,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5373,7 +5436,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5386,7 +5449,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5461,7 +5524,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5473,7 +5536,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5486,7 +5549,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5511,7 +5574,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5523,7 +5586,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5536,7 +5599,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5585,7 +5648,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5597,7 +5660,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5610,7 +5673,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -5661,7 +5724,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5736,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5749,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -5879,7 +5942,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5891,7 +5954,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5904,7 +5967,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -5958,7 +6021,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6033,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5983,7 +6046,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 type Changes struct {
@@ -5999,7 +6062,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6074,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6087,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -6074,7 +6137,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6086,7 +6149,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6099,7 +6162,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -6136,7 +6199,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6148,7 +6211,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6161,7 +6224,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -6213,7 +6276,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6225,7 +6288,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6238,7 +6301,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6287,7 +6350,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6299,7 +6362,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6312,7 +6375,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 type ChangeMember struct {
@@ -6329,7 +6392,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6341,7 +6404,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6354,7 +6417,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6417,7 +6480,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6429,7 +6492,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6442,7 +6505,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6511,7 +6574,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6523,7 +6586,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6536,7 +6599,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6558,7 +6621,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6633,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6646,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -6611,7 +6674,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6623,7 +6686,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6636,7 +6699,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -6671,7 +6734,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +6746,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +6759,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -6725,7 +6788,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6737,7 +6800,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6750,7 +6813,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -6796,7 +6859,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6808,7 +6871,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6821,7 +6884,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -6862,7 +6925,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6874,7 +6937,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6887,7 +6950,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -6915,7 +6978,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6927,7 +6990,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6940,7 +7003,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -6954,7 +7017,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xf9\v\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xbb\f\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -6985,10 +7048,16 @@ const file_shard_proto_rawDesc = "" +
 	"\x0fcheck_admission\x18\x17 \x01(\v2\x1a.lockd.sharding.v1.AddNodeH\x00R\x0echeckAdmission\x125\n" +
 	"\x05waits\x18\x18 \x01(\v2\x1d.lockd.sharding.v1.WaitsQueryH\x00R\x05waits\x12A\n" +
 	"\tdeadlocks\x18\x19 \x01(\v2!.lockd.sharding.v1.DeadlocksQueryH\x00R\tdeadlocks\x12;\n" +
-	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquireB\x05\n" +
+	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquire\x12@\n" +
+	"\vfull_notice\x18\x1b \x01(\v2\x1d.lockd.sharding.v1.FullNoticeH\x00R\n" +
+	"fullNoticeB\x05\n" +
 	"\x03ask\"A\n" +
 	"\fAcquireQuery\x121\n" +
-	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"\x0e\n" +
+	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"-\n" +
+	"\n" +
+	"FullNotice\x12\x1f\n" +
+	"\vgroup_bytes\x18\x01 \x01(\x03R\n" +
+	"groupBytes\"\x0e\n" +
 	"\fAdoptedQuery\"7\n" +
 	"\aAdopted\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
@@ -7553,7 +7622,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7564,225 +7633,227 @@ var file_shard_proto_goTypes = []any{
 	(BackupStep)(0),              // 6: lockd.sharding.v1.BackupStep
 	(*Request)(nil),              // 7: lockd.sharding.v1.Request
 	(*AcquireQuery)(nil),         // 8: lockd.sharding.v1.AcquireQuery
-	(*AdoptedQuery)(nil),         // 9: lockd.sharding.v1.AdoptedQuery
-	(*Adopted)(nil),              // 10: lockd.sharding.v1.Adopted
-	(*LockQuery)(nil),            // 11: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),          // 12: lockd.sharding.v1.EventsQuery
-	(*LeaseQuery)(nil),           // 13: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),            // 14: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),           // 15: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),          // 16: lockd.sharding.v1.LeasesQuery
-	(*TransactionQuery)(nil),     // 17: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),     // 18: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),    // 19: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),           // 20: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),       // 21: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),      // 22: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),               // 23: lockd.sharding.v1.Answer
-	(*Events)(nil),               // 24: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),   // 25: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),             // 26: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),  // 27: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),              // 28: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),              // 29: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),             // 30: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),              // 31: lockd.sharding.v1.Renewal
-	(*Page)(nil),                 // 32: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),            // 33: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),             // 34: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),      // 35: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),        // 36: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),            // 37: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),    // 38: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),         // 39: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),            // 40: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),           // 41: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),    // 42: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),      // 43: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),             // 44: lockd.sharding.v1.LeaseKey
-	(*RotateLeaseKey)(nil),       // 45: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),       // 46: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),               // 47: lockd.sharding.v1.Access
-	(*AccessToken)(nil),          // 48: lockd.sharding.v1.AccessToken
-	(*AccessGrant)(nil),          // 49: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),         // 50: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),            // 51: lockd.sharding.v1.Authority
-	(*Invitation)(nil),           // 52: lockd.sharding.v1.Invitation
-	(*Group)(nil),                // 53: lockd.sharding.v1.Group
-	(*Node)(nil),                 // 54: lockd.sharding.v1.Node
-	(*AddNode)(nil),              // 55: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),         // 56: lockd.sharding.v1.PlaceReplica
-	(*RetireNode)(nil),           // 57: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 58: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 59: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 60: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 61: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 62: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 63: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 64: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 65: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 66: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 67: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 68: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 69: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 70: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 71: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 72: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 73: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 74: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 75: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 76: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 77: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 78: lockd.sharding.v1.Members
-	(*TransferLeaderQuery)(nil),  // 79: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 80: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 81: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 82: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 83: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 84: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 85: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 86: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 87: lockd.lease.v1.Command
-	(*leasepb.Result)(nil),       // 88: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 89: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 90: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 91: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 92: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 93: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 94: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 95: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 96: lockd.lease.v1.LostLock
+	(*FullNotice)(nil),           // 9: lockd.sharding.v1.FullNotice
+	(*AdoptedQuery)(nil),         // 10: lockd.sharding.v1.AdoptedQuery
+	(*Adopted)(nil),              // 11: lockd.sharding.v1.Adopted
+	(*LockQuery)(nil),            // 12: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),          // 13: lockd.sharding.v1.EventsQuery
+	(*LeaseQuery)(nil),           // 14: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),            // 15: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),           // 16: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),          // 17: lockd.sharding.v1.LeasesQuery
+	(*TransactionQuery)(nil),     // 18: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),     // 19: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),    // 20: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),           // 21: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),       // 22: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),      // 23: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),               // 24: lockd.sharding.v1.Answer
+	(*Events)(nil),               // 25: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),   // 26: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),             // 27: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),  // 28: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),              // 29: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),              // 30: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),             // 31: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),              // 32: lockd.sharding.v1.Renewal
+	(*Page)(nil),                 // 33: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),            // 34: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),             // 35: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),      // 36: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),        // 37: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),            // 38: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),    // 39: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),         // 40: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),            // 41: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),           // 42: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),    // 43: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),      // 44: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),             // 45: lockd.sharding.v1.LeaseKey
+	(*RotateLeaseKey)(nil),       // 46: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),       // 47: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),               // 48: lockd.sharding.v1.Access
+	(*AccessToken)(nil),          // 49: lockd.sharding.v1.AccessToken
+	(*AccessGrant)(nil),          // 50: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),         // 51: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),            // 52: lockd.sharding.v1.Authority
+	(*Invitation)(nil),           // 53: lockd.sharding.v1.Invitation
+	(*Group)(nil),                // 54: lockd.sharding.v1.Group
+	(*Node)(nil),                 // 55: lockd.sharding.v1.Node
+	(*AddNode)(nil),              // 56: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),         // 57: lockd.sharding.v1.PlaceReplica
+	(*RetireNode)(nil),           // 58: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),         // 59: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),               // 60: lockd.sharding.v1.Change
+	(*QueueChange)(nil),          // 61: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),       // 62: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),         // 63: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),            // 64: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),            // 65: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                 // 66: lockd.sharding.v1.Move
+	(*OpenMove)(nil),             // 67: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),              // 68: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),          // 69: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),          // 70: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),        // 71: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),         // 72: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),              // 73: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),          // 74: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),            // 75: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),      // 76: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),         // 77: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),         // 78: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),              // 79: lockd.sharding.v1.Members
+	(*TransferLeaderQuery)(nil),  // 80: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),           // 81: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                // 82: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),   // 83: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),        // 84: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),          // 85: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),          // 86: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),       // 87: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 88: lockd.lease.v1.Command
+	(*leasepb.Result)(nil),       // 89: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 90: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 91: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 92: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 93: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 94: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 95: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 96: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 97: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
-	11,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	13,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	15,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	16,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	22,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	17,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	18,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	19,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	71,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	82,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	80,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	79,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	76,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	77,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	84,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	12,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	14,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
-	9,   // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	55,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	20,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	21,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	12,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	14,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	16,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	17,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	23,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	18,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	19,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	20,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	72,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	83,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	81,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	80,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	77,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	78,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	85,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	13,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	15,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	10,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
+	56,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	21,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	22,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	87,  // 22: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	29,  // 23: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	88,  // 24: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	30,  // 25: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	89,  // 26: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	90,  // 27: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	32,  // 28: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	70,  // 29: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	25,  // 30: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	26,  // 31: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	72,  // 32: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	83,  // 33: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	81,  // 34: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	78,  // 35: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	85,  // 36: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	24,  // 37: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	10,  // 38: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	33,  // 39: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	91,  // 40: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 41: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	92,  // 42: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	93,  // 43: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	27,  // 44: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	28,  // 45: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	94,  // 46: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	95,  // 47: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 48: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	31,  // 49: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 50: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	96,  // 51: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	89,  // 52: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	90,  // 53: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	94,  // 54: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	34,  // 55: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	35,  // 56: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	40,  // 57: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	58,  // 58: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	60,  // 59: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	61,  // 60: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	63,  // 61: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	64,  // 62: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	66,  // 63: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	67,  // 64: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	62,  // 65: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	55,  // 66: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	56,  // 67: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	57,  // 68: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	50,  // 69: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	45,  // 70: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	46,  // 71: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	42,  // 72: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	43,  // 73: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	37,  // 74: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	48,  // 75: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	52,  // 76: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	53,  // 77: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	54,  // 78: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	65,  // 79: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	47,  // 80: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	44,  // 81: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	51,  // 82: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	94,  // 83: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	48,  // 84: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	49,  // 85: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	48,  // 86: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	49,  // 87: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	51,  // 88: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	52,  // 89: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	94,  // 90: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	54,  // 91: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	54,  // 92: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 93: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 94: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	59,  // 95: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 96: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	53,  // 97: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	94,  // 98: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 99: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	65,  // 100: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 101: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	53,  // 102: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	54,  // 103: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	68,  // 104: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	59,  // 105: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	65,  // 106: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	53,  // 107: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	54,  // 108: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	47,  // 109: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	44,  // 110: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	51,  // 111: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	52,  // 112: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	41,  // 113: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	38,  // 114: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	39,  // 115: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	59,  // 116: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	65,  // 117: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	53,  // 118: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	54,  // 119: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	54,  // 120: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	94,  // 121: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	94,  // 122: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 123: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	124, // [124:124] is the sub-list for method output_type
-	124, // [124:124] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	9,   // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
+	88,  // 23: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	30,  // 24: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	89,  // 25: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	31,  // 26: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	90,  // 27: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	91,  // 28: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	33,  // 29: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	71,  // 30: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	26,  // 31: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	27,  // 32: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	73,  // 33: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	84,  // 34: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	82,  // 35: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	79,  // 36: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	86,  // 37: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	25,  // 38: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	11,  // 39: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	34,  // 40: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	92,  // 41: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 42: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	93,  // 43: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	94,  // 44: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	28,  // 45: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	29,  // 46: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	95,  // 47: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	96,  // 48: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 49: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	32,  // 50: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 51: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	97,  // 52: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	90,  // 53: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	91,  // 54: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	95,  // 55: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	35,  // 56: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	36,  // 57: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	41,  // 58: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	59,  // 59: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	61,  // 60: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	62,  // 61: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	64,  // 62: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	65,  // 63: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	67,  // 64: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	68,  // 65: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	63,  // 66: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	56,  // 67: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	57,  // 68: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	58,  // 69: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	51,  // 70: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	46,  // 71: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	47,  // 72: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	43,  // 73: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	44,  // 74: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	38,  // 75: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	49,  // 76: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	53,  // 77: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	54,  // 78: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 79: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	66,  // 80: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	48,  // 81: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	45,  // 82: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	52,  // 83: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	95,  // 84: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	49,  // 85: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	50,  // 86: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	49,  // 87: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	50,  // 88: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	52,  // 89: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	53,  // 90: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	95,  // 91: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	55,  // 92: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	55,  // 93: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 94: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 95: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	60,  // 96: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 97: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	54,  // 98: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	95,  // 99: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 100: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	66,  // 101: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 102: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	54,  // 103: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 104: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	69,  // 105: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	60,  // 106: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	66,  // 107: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	54,  // 108: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	55,  // 109: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	48,  // 110: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	45,  // 111: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	52,  // 112: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	53,  // 113: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	42,  // 114: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	39,  // 115: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	40,  // 116: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	60,  // 117: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	66,  // 118: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	54,  // 119: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 120: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	55,  // 121: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	95,  // 122: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	95,  // 123: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 124: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	125, // [125:125] is the sub-list for method output_type
+	125, // [125:125] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -7815,8 +7886,9 @@ func file_shard_proto_init() {
 		(*Request_Waits)(nil),
 		(*Request_Deadlocks)(nil),
 		(*Request_Acquire)(nil),
+		(*Request_FullNotice)(nil),
 	}
-	file_shard_proto_msgTypes[16].OneofWrappers = []any{
+	file_shard_proto_msgTypes[17].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -7835,7 +7907,7 @@ func file_shard_proto_init() {
 		(*Answer_Adopted)(nil),
 		(*Answer_Deadlocks)(nil),
 	}
-	file_shard_proto_msgTypes[29].OneofWrappers = []any{
+	file_shard_proto_msgTypes[30].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -7860,7 +7932,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   80,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,43 @@
+package sharding
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestGroupLimit(t *testing.T) {
+	const budget = memoryBudget(1500) // 1200 for records
+	for name, tt := range map[string]struct {
+		sizes []int64
+		want  int64
+	}{
+		"no replicas":               {nil, 0},
+		"one busy group among many": {append(make([]int64, 29), 909), 0},
+		"it fills the shared part":  {append(make([]int64, 29), 910), 10},
+		"four groups with room":     {[]int64{300, 300, 300, 299}, 0},
+		"four full groups":          {[]int64{300, 300, 300, 300}, 75},
+		"thirty equal groups":       {slices.Repeat([]int64{40}, 30), 10},
+		"stored data over it":       {[]int64{5000, 0}, 150},
+	} {
+		if got := budget.groupLimit(tt.sizes); got != tt.want {
+			t.Errorf("%s: %d, want %d", name, got, tt.want)
+		}
+	}
+}
+
+func TestFeedLimit(t *testing.T) {
+	const budget = memoryBudget(2000) // 300 for events
+	for name, tt := range map[string]struct {
+		sizes []int64
+		want  int64
+	}{
+		"no replicas":        {nil, 300},
+		"one busy feed":      {[]int64{10, 100, 0}, 290},
+		"two over the rest":  {[]int64{500, 20, 200}, 140},
+		"all over the share": {[]int64{500, 500, 500}, 100},
+	} {
+		if got := budget.feedLimit(tt.sizes); got != tt.want {
+			t.Errorf("%s: %d, want %d", name, got, tt.want)
+		}
+	}
+}

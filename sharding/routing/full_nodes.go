@@ -1,0 +1,84 @@
+package routing
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"lockd/consensus"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// FullNoticeLifetime is how long a node counts as full after its last notice. So a node that has died or is cut off
+// does not keep its groups from growing.
+const FullNoticeLifetime = 3 * time.Second
+
+// fullNodes are the nodes that have used up their memory budget.
+type fullNodes struct {
+	mu      sync.Mutex                                      // held by writers
+	notices atomic.Pointer[map[consensus.NodeID]fullNotice] // the map is replaced, never changed; nil if empty
+}
+
+type fullNotice struct {
+	groupBytes int64
+	expiresAt  time.Duration
+}
+
+// NoteFullNode records that the groups with a replica on a node may grow only up to groupBytes each. With 0, the node
+// has room again.
+func (c *Requests) NoteFullNode(node consensus.NodeID, groupBytes int64) {
+	c.fullNodes.mu.Lock()
+	defer c.fullNodes.mu.Unlock()
+	now, notices := c.Now(), make(map[consensus.NodeID]fullNotice)
+	if old := c.fullNodes.notices.Load(); old != nil {
+		maps.Copy(notices, *old)
+	}
+	notices[node] = fullNotice{groupBytes: groupBytes, expiresAt: now + FullNoticeLifetime}
+	maps.DeleteFunc(notices, func(_ consensus.NodeID, n fullNotice) bool {
+		return n.groupBytes <= 0 || n.expiresAt <= now
+	})
+	if len(notices) == 0 {
+		c.fullNodes.notices.Store(nil)
+		return
+	}
+	c.fullNodes.notices.Store(&notices)
+}
+
+// lowerQuotaForFullNodes lowers the group quota of a command if a full node has a replica of a group in which the
+// command creates records. The replicas decide by the entry alone, and so all decide alike, whatever their own memory.
+func (c *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
+	notices, t := c.fullNodes.notices.Load(), c.Topology()
+	if notices == nil || t == nil {
+		return
+	}
+	now := c.Now()
+	for _, hash := range growingHashes(cmd) {
+		for _, id := range t.Group(t.Ring.GroupForHash(hash)).GetReplicas() {
+			node := consensus.NodeID(id)
+			notice := (*notices)[node]
+			if now < notice.expiresAt && (cmd.MaxGroupBytes == 0 || notice.groupBytes < cmd.MaxGroupBytes) {
+				cmd.MaxGroupBytes, cmd.FullNode = notice.groupBytes, t.NodeName(node)
+			}
+		}
+	}
+}
+
+// growingHashes returns the hashes of the namespaces in which a CreateLease, an Acquire or a Prepare creates records.
+func growingHashes(cmd *leasepb.Command) (hashes []uint64) {
+	if create := cmd.GetCreateLease(); create != nil {
+		return []uint64{lease.HashNamespace(create.Namespace)}
+	}
+	acquire := cmd.GetAcquire()
+	if acquire == nil {
+		acquire = cmd.GetPrepare().GetAcquire()
+	} else if acquire.OneShot == nil {
+		hashes = append(hashes, lease.IDFromBytes(acquire.Lease).HomeHash())
+	}
+	// The home group can forward an acquire to the group of its locks unchanged, without a Prepare.
+	for _, l := range acquire.GetLocks() {
+		hashes = append(hashes, lease.HashNamespace(l.Namespace))
+	}
+	return hashes
+}
