@@ -234,3 +234,30 @@ func TestSlowGroupIsRenewed(t *testing.T) {
 		})
 	}
 }
+
+// A group that elects a new leader misses some batches, and is part of them again afterwards.
+func TestBatchDuringAnElection(t *testing.T) {
+	const ttl = 3 * time.Second
+	inBubble(t, func(t *testing.T) {
+		c := newFiveNodes(t, func(*sharding.Config) {})
+		_, electing, healthy := c.splitGroups()
+		leader, _ := c.awaitLeader(electing)
+		for i := 0; i < 200 && slices.Contains(c.hostsOf(healthy), leader); i++ {
+			healthy = fmt.Sprint("space-", i)
+		}
+		node, user := c.hostsOf(healthy)[0], c.newClient("user")
+		leases := []string{user.createLease(t, node, electing, ttl), user.createLease(t, node, healthy, ttl)}
+		leader.crashProcess(true)
+		var codes []api.ProblemCode
+		for i := range 20 {
+			codes = user.renewBatch(node, ttl/6, leases...)
+			if len(codes) != 2 || codes[1] != "" || i == 0 && codes[0] == "" {
+				t.Fatalf("keepalive %d: %q", i, codes)
+			}
+			time.Sleep(ttl / 10)
+		}
+		if codes[0] != "" {
+			t.Errorf("after the election: %q", codes)
+		}
+	})
+}
