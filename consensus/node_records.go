@@ -7,6 +7,7 @@ import (
 
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
+	"lockd/internal/misconfig"
 )
 
 // nodeIdentity names the node and the cluster to which a data directory belongs.
@@ -31,7 +32,7 @@ func loadIdentity(store storage.Store, name string, id NodeID, boot uint64) (nod
 		me = nodeIdentity{Name: name, Node: id, StoreID: strconv.FormatUint(boot, 36)}
 		return me, storage.SaveRecord(store, identityKey, me)
 	case me.Name != name || me.Node != id:
-		return nodeIdentity{}, fmt.Errorf("this data directory belongs to node %q (raft id %d), not to %q (raft id %d): "+
+		return nodeIdentity{}, misconfig.Errorf("this data directory belongs to node %q (raft id %d), not to %q (raft id %d): "+
 			"start it under its own name, or give this node another --data-dir", me.Name, me.Node, name, id)
 	}
 	return me, nil

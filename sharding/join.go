@@ -17,6 +17,7 @@ import (
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/access"
+	"lockd/internal/misconfig"
 	"lockd/internal/pki"
 	"lockd/lease"
 	"lockd/sharding/routing"
@@ -124,7 +125,7 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 			var refused *transport.RefusedError
 			switch {
 			case errors.As(err, &refused):
-				return nil, fmt.Errorf("join: the node at %s refuses: %s", addr, refused.Reason)
+				return nil, misconfig.Errorf("join: the node at %s refuses: %s", addr, refused.Reason)
 			case err == nil:
 				return answer, nil
 			}
@@ -154,7 +155,7 @@ func certificatesToJoin(cfg *Config) (*transport.Certificates, error) {
 	return nil, nil
 }
 
-var errNoInvitation = errors.New("join: a secured cluster needs an invitation: run \"lockd access invite\" with the name of this node on the machine of a member, and start this node with --invitation")
+var errNoInvitation = misconfig.Errorf("join: a secured cluster needs an invitation: run \"lockd access invite\" with the name of this node on the machine of a member, and start this node with --invitation")
 
 // answerJoinRequest is consensus.Config.AnswerJoinRequest.
 func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
@@ -272,12 +273,12 @@ func LoadMembership(store storage.Store, given []routing.Member, joins bool) (cl
 	case err != nil || !isKnown && joins:
 		return "", nil, err
 	case !isKnown && raw != nil:
-		return "", nil, errors.New("this node was stopped while it joined a cluster: start it with --join again")
+		return "", nil, misconfig.Errorf("this node was stopped while it joined a cluster: start it with --join again")
 	}
 	members, err = checkedMembers(store, members, given)
 	if err == nil && joins && raw == nil && len(members) == 1 {
 		// Without this check, the node would serve alone, and grant the locks of the other cluster again.
-		return "", nil, errors.New("the data is of a cluster that this node has begun, and in which it is alone, so it cannot join another one: start it without --join, or give it another --data-dir")
+		return "", nil, misconfig.Errorf("the data is of a cluster that this node has begun, and in which it is alone, so it cannot join another one: start it without --join, or give it another --data-dir")
 	}
 	return string(raw), members, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/consensus/storage"
+	"lockd/internal/misconfig"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -54,7 +55,7 @@ func checkSameCluster(stored, given []routing.Member) error {
 	if len(given) == 1 || common > 1 {
 		return nil
 	}
-	return fmt.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was started first, or give it another --data-dir", memberNames(stored), memberNames(given))
+	return misconfig.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was started first, or give it another --data-dir", memberNames(stored), memberNames(given))
 }
 
 func memberNames(members []routing.Member) string {

@@ -21,6 +21,7 @@ import (
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
+	"lockd/internal/misconfig"
 	"lockd/lease"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
@@ -126,7 +127,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	i := slices.IndexFunc(members, func(m routing.Member) bool { return m.Name == cfg.Name })
 	if i < 0 {
-		return nil, fmt.Errorf("the data is of a cluster that has no node %q: start the node under its own name, or give it another --data-dir", cfg.Name)
+		return nil, misconfig.Errorf("the data is of a cluster that has no node %q: start the node under its own name, or give it another --data-dir", cfg.Name)
 	}
 	data, err := storage.LoadDataFormat(cfg.Store)
 	if err != nil {
@@ -229,13 +230,13 @@ func afterFunc(d time.Duration, f func()) routing.Timer { return time.AfterFunc(
 const balanceAfter = 2 * time.Minute
 
 // errSeveralFounders: the first node makes the authority for the certificates of the others.
-var errSeveralFounders = errors.New("a new secured cluster begins with one node, and the others join it with invitations: start this one without --cluster, or give all nodes certificates of your own with --peer-cert")
+var errSeveralFounders = misconfig.Errorf("a new secured cluster begins with one node, and the others join it with invitations: start this one without --cluster, or give all nodes certificates of your own with --peer-cert")
 
 // retiredKey is the key under which a node stores that it was removed.
 const retiredKey = "sharding/retired"
 
 // errRemoved is returned for the data of a node that was removed from its cluster.
-var errRemoved = errors.New("this node was removed from the cluster: to be part of it again, it joins with an empty data directory")
+var errRemoved = misconfig.Errorf("this node was removed from the cluster: to be part of it again, it joins with an empty data directory")
 
 // checkData returns an error if the store's data must not be used any more.
 func checkData(cfg *Config) error {
