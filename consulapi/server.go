@@ -121,6 +121,20 @@ func (rt *route) matchPath(path string) (name string, ok bool) {
 	return name, ok && (name == "" || strings.HasSuffix(rt.path, "/"))
 }
 
+// pattern returns the path with a placeholder for the name, which must not become the label of a metric.
+func (rt *route) pattern() string {
+	switch {
+	case rt.path == keyPath:
+		return keyPath + "{key}"
+	case strings.HasSuffix(rt.path, "/"):
+		return rt.path + "{session}"
+	}
+	return rt.path
+}
+
+// routeRecorder is an http.ResponseWriter that wants to know the route of its request, for metrics.
+type routeRecorder interface{ SetRoute(method, pattern string) }
+
 // ServeHTTP implements http.Handler. http.ServeMux would redirect the path of a key such as
 // "a//b".
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -138,6 +152,9 @@ func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) error {
 		name, ok := rt.matchPath(r.URL.Path)
 		switch {
 		case ok && rt.method == r.Method:
+			if recorder, ok := w.(routeRecorder); ok {
+				recorder.SetRoute(rt.method, rt.pattern())
+			}
 			if c, _ := access.CallerOf(r.Context()); !rt.allowsCaller(&c, s.cfg.Namespace, name) {
 				return errPermissionDenied
 			}

@@ -94,6 +94,7 @@ func newClientServers(c Config, l clientListeners, e exposure, node *sharding.No
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
 		}, service)
 		server := rest.NewConsulServer(consul)
+		server.Handler = meterConsul(server.Handler, m)
 		server.RegisterOnShutdown(consul.Drain)
 		servers = append(servers, clientServer{Server: server, listener: l[1]})
 		logger.Info().Stringer("address", l[1].Addr()).Str("namespace", c.ConsulNamespace).Msg("serving clients of Consul")
