@@ -4,18 +4,20 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
+	"lockd/internal/misconfig"
 	"lockd/sharding"
 )
 
@@ -52,21 +54,40 @@ func firstToken(dir string) (*access.Token, error) {
 	case err != nil:
 		return nil, err
 	case !ok:
-		return nil, fmt.Errorf("%s has no token of lockd: delete it", path)
+		return nil, misconfig.Errorf("%s has no token of lockd: delete it", path)
 	}
-	if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o077 != 0 {
-		return nil, errors.Join(fmt.Errorf("%s: others may know this token: delete the file", path), err)
+	if err := makeTokenPrivate(path); err != nil {
+		return nil, err
 	}
 	return &access.Token{
 		ID: id, Name: "admin", Rules: access.Rules{{Verb: access.Admin}}, Hash: hash, ExpiresAt: time.Now().Add(access.DefaultTokenTTL), MadeBy: "lockd serve --secure",
 	}, nil
 }
 
+// makeTokenPrivate refuses a token file that strangers could read or write. A group of the process is no stranger:
+// Kubernetes gives the pod's fsGroup access to all files whenever it mounts the volume.
+func makeTokenPrivate(path string) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().Perm()&0o077 == 0 {
+		return err
+	}
+	groups, err := os.Getgroups()
+	if err != nil {
+		return err
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	isOwn := int(stat.Uid) == os.Geteuid() && slices.Contains(append(groups, os.Getegid()), int(stat.Gid))
+	if !isOwn || info.Mode().Perm()&0o007 != 0 {
+		return misconfig.Errorf("%s: others may know this token: delete the file", path)
+	}
+	return os.Chmod(path, 0o600)
+}
+
 // errOpenCluster is returned if a cluster is less safe than its node was told to be.
-var errOpenCluster = errors.New("--secure: the cluster exists, and is open to everybody: start the node without --secure, and secure the cluster with \"lockd access enable\"")
+var errOpenCluster = misconfig.Errorf("--secure: the cluster exists, and is open to everybody: start the node without --secure, and secure the cluster with \"lockd access enable\"")
 
 // errNoOwnAuthority is returned for a secured cluster that began with certificates of the operator.
-var errNoOwnAuthority = errors.New("--secure: this cluster has no authority of its own, because it began with certificates of yours: name them with --peer-cert, --peer-key and --peer-ca")
+var errNoOwnAuthority = misconfig.Errorf("--secure: this cluster has no authority of its own, because it began with certificates of yours: name them with --peer-cert, --peer-key and --peer-ca")
 
 // checkProtection waits until the node knows its cluster. If that is open, it warns of the
 // listeners that other machines can reach, or returns errOpenCluster for a node with --secure.
