@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -146,25 +147,45 @@ func (c Config) certificateHosts(listen string) []string {
 	return slices.Compact(hosts)
 }
 
-// issuedListenerConfig returns the configuration for listeners with the certificate of the
-// cluster's authority. Each connection gets the one that is current when it begins, and fails
-// before the node has one.
-func (c Config) issuedListenerConfig(node *sharding.Node) (*tls.Config, error) {
-	standard := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: restProtocols}
-	if c.TLS.ClientCA != "" {
-		text, err := os.ReadFile(c.TLS.ClientCA)
-		if err != nil {
-			return nil, fmt.Errorf("client-ca: %w", err)
+// issuedListener has the configuration for listeners with the certificate of the cluster's authority. Each connection
+// gets the certificate and the client CAs that are current when it begins, and fails before the node has a certificate.
+type issuedListener struct {
+	clientCA pki.WatchedFiles
+	current  atomic.Pointer[tls.Config]
+}
+
+func (c Config) newIssuedListener(node *sharding.Node) (*issuedListener, error) {
+	l := new(issuedListener)
+	l.clientCA.Files = []pki.NamedFile{{Setting: "client-ca", Path: c.TLS.ClientCA}}
+	l.clientCA.Use = func(files [][]byte) error {
+		config := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: restProtocols}
+		config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			own, err := node.ServedCertificate()
+			return &own, err
 		}
-		if err := trustClients(standard, text); err != nil {
-			return nil, err
+		if c.TLS.ClientCA != "" {
+			if err := trustClients(config, files[0]); err != nil {
+				return err
+			}
 		}
+		l.current.Store(config)
+		return nil
 	}
-	standard.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		own, err := node.ServedCertificate()
-		return &own, err
+	_, err := l.clientCA.Reload()
+	return l, err
+}
+
+func (l *issuedListener) config() *tls.Config {
+	return &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return l.current.Load(), nil },
 	}
-	return standard, nil
+}
+
+func (l *issuedListener) followClientCA(ctx context.Context, logger zerolog.Logger) {
+	l.clientCA.Follow(ctx, func(err error) {
+		logger.Error().Err(err).Msg("the new client-ca cannot be used; the node keeps the old one")
+	})
 }
 
 // observeCertificate returns a function for sharding.CertificateConfig.OnChange. It keeps the file for

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
+	"golang.org/x/sys/unix"
 
 	"lockd/consensus"
 	"lockd/consensus/storage"
@@ -44,7 +45,7 @@ type nodeSecurity struct {
 func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Listener, by nodeSecurity, logger zerolog.Logger, m *metrics.Metrics, retired func(), fatal func(error)) (*sharding.Node, error) {
 	store, err := openStore(c.DataDir, logger, fatal)
 	if err != nil {
-		return nil, err
+		return nil, markWrongSetting(err)
 	}
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
 	node, err := sharding.Open(ctx, sharding.Config{
@@ -74,6 +75,10 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 }
 
 func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.PebbleStore, error) {
+	// The store could not tell this from a directory that another process has locked.
+	if err := unix.Access(dir, unix.W_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
+		return nil, fmt.Errorf("data-dir: %s must be a directory to which this user can write: %w", dir, err)
+	}
 	if err := storage.MakePrivate(dir); err != nil {
 		// A mounted volume may belong to another user and still be writable.
 		logger.Warn().Err(err).Msg("other users of this machine may have access to the data directory")

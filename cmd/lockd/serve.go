@@ -74,9 +74,10 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	defer background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	ctx = reloadOnHangup(ctx, &background, logger)
 	certificates, err := openPeerCertificates(c, logger, m)
 	if err != nil {
-		return err
+		return markWrongCertificate(err)
 	}
 	if certificates != nil {
 		background.Go(func() { certificates.WatchFiles(ctx) })
@@ -87,7 +88,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	}
 	certificate, err := loadServedCertificate(c, logger)
 	if err != nil {
-		return err
+		return markWrongCertificate(err)
 	}
 	clients, err := listenForClients(c, files.clientConns, logger)
 	if err != nil {
@@ -103,7 +104,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	exposed := c.exposure(clients.addrs(), peers.Addr())
 	exposed.logPlainListeners(logger)
 	if err := c.removeAuthorities(); err != nil {
-		return err
+		return markWrongSetting(err)
 	}
 	failure, fatal := context.WithCancelCause(context.Background()) // keeps the first error
 	defer fatal(nil)
@@ -111,7 +112,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	by := nodeSecurity{certificates: certificates, auditLog: auditLog}
 	if c.Secure && len(c.Cluster.JoinAddrs) == 0 {
 		if by.firstToken, err = firstToken(c.DataDir); err != nil {
-			return fmt.Errorf("--secure: %w", err)
+			return markWrongSetting(fmt.Errorf("--secure: %w", err))
 		}
 	}
 	node, err := openClusterNode(ctx, c, rest.Addr(), exposed.peerListener(peers), by, logger, m, func() { close(retired) }, fatal)
@@ -124,10 +125,14 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	}
 	registerMetrics(registry, m, c, node, exposed)
 	servers, restAPI := newClientServers(c, clients, exposed, node, auditLog, logger, m, registry)
-	issued, err := c.issuedListenerConfig(node)
+	issuedListener, err := c.newIssuedListener(node)
 	if err != nil {
-		return err
+		return markWrongCertificate(err)
 	}
+	if certificate == nil && c.TLS.ClientCA != "" {
+		background.Go(func() { issuedListener.followClientCA(ctx, logger) })
+	}
+	issued := issuedListener.config()
 	secure := func(l net.Listener) net.Listener { return tls.NewListener(l, issued) }
 	switch {
 	case certificate != nil:
@@ -182,7 +187,7 @@ func openAuditLog(c Config, logger zerolog.Logger) (l *audit.Log, closeLog func(
 		return audit.New(logger), func() {}, nil
 	}
 	if l, err = audit.Open(c.AuditLog, c.Name, logger); err != nil {
-		return nil, nil, fmt.Errorf("audit-log: %w", err)
+		return nil, nil, markWrongSetting(fmt.Errorf("audit-log: %w", err))
 	}
 	return l, func() {
 		if err := runWithTimeout(auditTimeout, func(context.Context) error { return l.Close() }); err != nil {
@@ -199,7 +204,7 @@ func listenLimited(setting, addr string, connections int, logger zerolog.Logger)
 		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s", setting, addr, setting)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, err)
+		return nil, markWrongSetting(fmt.Errorf("%s: %w", setting, err))
 	}
 	return &limitedListener{Listener: l, maxConns: connections, refusals: logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second})}, nil
 }

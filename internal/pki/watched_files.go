@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -50,17 +51,63 @@ func (w *WatchedFiles) Reload() (changed bool, err error) {
 	return changed, nil
 }
 
-// Follow looks for changed files until ctx ends. It calls failed once for files that cannot be
-// used.
+// Follow looks for changed files until ctx ends, at intervals and when WithReload requests it. It calls failed once for
+// files that cannot be used, and again at each request.
 func (w *WatchedFiles) Follow(ctx context.Context, failed func(error)) {
+	requests := subscribeToReloads(ctx)
 	for {
+		isRequested := false
 		select {
 		case <-ctx.Done():
 			return
+		case <-requests:
+			isRequested = true
 		case <-time.After(filesCheckInterval):
 		}
-		if changed, err := w.Reload(); changed && err != nil {
+		if changed, err := w.Reload(); err != nil && (changed || isRequested) {
 			failed(err)
 		}
 	}
+}
+
+type reloadKey struct{}
+
+// reloads passes requests to all followers of one context.
+type reloads struct {
+	mu           sync.Mutex
+	followers    []chan struct{}
+	wasRequested bool // a follower that starts later may have read its files before the request
+}
+
+// WithReload returns a context, and a function that makes each Follow with that context look at its files immediately.
+// The function does not block.
+func WithReload(ctx context.Context) (_ context.Context, reload func()) {
+	r := new(reloads)
+	return context.WithValue(ctx, reloadKey{}, r), func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.wasRequested = true
+		for _, follower := range r.followers {
+			select {
+			case follower <- struct{}{}:
+			default: // a request is pending
+			}
+		}
+	}
+}
+
+// subscribeToReloads returns nil if ctx is not from WithReload.
+func subscribeToReloads(ctx context.Context) <-chan struct{} {
+	r, ok := ctx.Value(reloadKey{}).(*reloads)
+	if !ok {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	requests := make(chan struct{}, 1)
+	if r.wasRequested {
+		requests <- struct{}{}
+	}
+	r.followers = append(r.followers, requests)
+	return requests
 }
