@@ -64,6 +64,8 @@ type Config struct {
 
 	// ignoredVariables are the names of the LOCKD_ variables that are not settings.
 	ignoredVariables []string
+	// warnings are about settings that work, but probably not as their author meant.
+	warnings []string
 }
 
 // AddrConfig has the addresses and names under which a node is reached.

@@ -13,6 +13,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
+	"lockd/cmd/lockd/datadir"
 )
 
 // serviceLinkVariable matches the variables that Kubernetes and Docker links set for a service whose name begins with
@@ -31,11 +32,12 @@ func readEnvironment(flags *pflag.FlagSet, environ []string) (found configSettin
 	var problems []error
 	for _, entry := range environ {
 		key, value, _ := strings.Cut(entry, "=")
-		if !strings.HasPrefix(key, cli.EnvPrefix) || clientcmd.IsVariable(key) {
+		if !strings.HasPrefix(key, cli.EnvPrefix) || clientcmd.IsVariable(key) || isSupervisorVariable(key) {
 			continue
 		}
 		if name, known := byVariable[key]; known {
-			if value != "" {
+			// A node may have its data in a directory whose name is two quotes, so that must not select the default.
+			if datadir.Unquote(value) != "" || name == "data-dir" && value != "" {
 				found[name] = configSetting{value, key}
 			}
 			continue
@@ -49,6 +51,11 @@ func readEnvironment(flags *pflag.FlagSet, environ []string) (found configSettin
 	}
 	slices.Sort(ignored)
 	return found, ignored, errors.Join(problems...)
+}
+
+// isSupervisorVariable reports whether a variable is one with which the image or the systemd unit describes itself.
+func isSupervisorVariable(name string) bool {
+	return name == containerVariable || name == configExitVariable
 }
 
 // minLettersForTwoTypos is the length from which a name is still recognized with two typos. In shorter names, two typos
@@ -92,9 +99,12 @@ func isWithinTypos(a, b string, n int) bool {
 		isWithinTypos(a[1:], b, n-1) || isWithinTypos(a, b[1:], n-1) || isWithinTypos(a[1:], b[1:], n-1)
 }
 
-// logIgnoredVariables writes one line, because Kubernetes sets many variables. It leaves out their values, which may be
-// secrets.
+// logIgnoredVariables writes one line for all of them, because Kubernetes sets many. It leaves out their values, which
+// may be secrets. It also logs the other warnings of load.
 func (c Config) logIgnoredVariables(logger zerolog.Logger) {
+	for _, warning := range c.warnings {
+		logger.Warn().Msg(warning)
+	}
 	if len(c.ignoredVariables) > 0 {
 		logger.Warn().Strs("variables", c.ignoredVariables).
 			Msg("these environment variables are not settings and have no effect; lockd serve --help lists the settings")

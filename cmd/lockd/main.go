@@ -5,7 +5,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -63,6 +62,7 @@ func program() *cobra.Command {
 	serve := cli.NewCommand("serve [flags]", "run a node (the default command)", cobra.NoArgs, withConfig(serveNode))
 	serve.Long = "Run a node. Each flag can also be set as an environment variable (--data-dir is LOCKD_DATA_DIR),\n" +
 		"or as a key in the --config file."
+	applyConfigExit(serve)
 	root.AddCommand(serve)
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
@@ -105,7 +105,7 @@ func wantedTimerSlack(args []string) time.Duration {
 	if args[0] != "serve" || flags.Parse(args[1:]) != nil {
 		return 0
 	}
-	if path := cmp.Or(flags.Lookup(configFlag).Value.String(), os.Getenv(cli.EnvVariable(configFlag))); path != "" {
+	if path, err := configPath(flags, os.Getenv(cli.EnvVariable(configFlag))); err == nil && path != "" {
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 			return 0 // a pipe can be read only once, and withConfig must read it
 		}

@@ -16,7 +16,13 @@ spec:
       labels: {app.kubernetes.io/name: lockd}
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 20 # the pause of preStop, and at most 10 s for the shutdown
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # DoNotSchedule would exclude machines without a zone
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: lockd}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution: # two nodes that fail together are a majority
@@ -28,10 +34,11 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch # leaves the private files of the node alone
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lockd
-          image: lockd:latest
+          image: lockd:v0.3.0-dev
           imagePullPolicy: IfNotPresent
           env:
             - name: LOCKD_NAME
@@ -57,6 +64,9 @@ spec:
           ports:
             - {name: rest, containerPort: 8080}
             - {name: peers, containerPort: 7080}
+          lifecycle:
+            preStop: # serves on until the Service has stopped sending new connections; needs Kubernetes 1.30
+              sleep: {seconds: 5}
           startupProbe: # a node with much data needs time
             httpGet: {path: /healthz, port: rest, scheme: HTTPS}
             periodSeconds: 2

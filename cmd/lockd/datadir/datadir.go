@@ -26,7 +26,11 @@ const (
 // Find returns the data directory of a node that was started with the same environment in the
 // same directory.
 func Find() string {
-	return cmp.Or(os.Getenv("LOCKD_DATA_DIR"), Default)
+	written := cmp.Or(os.Getenv("LOCKD_DATA_DIR"), Default)
+	if dir, _, err := ResolvePath(written); err == nil {
+		return dir
+	}
+	return written // no node starts with it, and the caller reports that it finds none there
 }
 
 // WriteAdminToken replaces the admin token of a data directory, which need not exist yet.
