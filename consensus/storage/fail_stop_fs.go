@@ -35,6 +35,9 @@ type failStopFS struct {
 	failedSignal chan struct{} // closed at the first error
 
 	released chan struct{} // closed by releaseBlocked
+
+	stalls    stallWatch
+	openFiles sync.Map // the keys are the *failStopFile that are open for writing
 }
 
 func newFailStopFS(fs vfs.FS, answered ...string) *failStopFS {
@@ -74,7 +77,10 @@ func changeDisk[T any](s *failStopFS, what, name string, op func() (T, error)) (
 	if err := s.refuseIfFailed(name); err != nil {
 		return result, err
 	}
-	if result, err = op(); err != nil {
+	operation := s.stalls.begin(what, name)
+	result, err = op()
+	s.stalls.end(operation)
+	if err != nil {
 		err = fmt.Errorf("storage: %s %s: %w", what, name, err)
 		s.failPermanently(err)
 		s.waitUnlessReported(name)
@@ -133,6 +139,7 @@ func (s *failStopFS) openForWriting(what, name string, open func() (vfs.File, er
 			return nil, err
 		}
 		checked := &failStopFile{File: f, failStopFS: s, name: name}
+		s.openFiles.Store(checked, nil)
 		if s.PathBase(s.PathDir(name)) == walDirName {
 			return newWALFile(checked)
 		}
@@ -188,6 +195,7 @@ func (s *failStopFS) Remove(name string) error {
 	if err := s.refuseIfFailed(name); err != nil {
 		return err
 	}
+	defer s.stalls.end(s.stalls.begin("remove", name))
 	return s.FS.Remove(name)
 }
 
@@ -195,6 +203,7 @@ func (s *failStopFS) RemoveAll(name string) error {
 	if err := s.refuseIfFailed(name); err != nil {
 		return err
 	}
+	defer s.stalls.end(s.stalls.begin("remove", name))
 	return s.FS.RemoveAll(name)
 }
 
@@ -220,6 +229,7 @@ type failStopFile struct {
 	vfs.File
 	failStopFS *failStopFS
 	name       string
+	isClosed   atomic.Bool
 }
 
 func (f *failStopFile) Write(p []byte) (int, error) {
@@ -228,6 +238,21 @@ func (f *failStopFile) Write(p []byte) (int, error) {
 
 func (f *failStopFile) WriteAt(p []byte, off int64) (int, error) {
 	return changeDisk(f.failStopFS, "write", f.name, func() (int, error) { return f.File.WriteAt(p, off) })
+}
+
+// Preallocate and Close can wait for the disk too. Their callers decide what an error means.
+func (f *failStopFile) Preallocate(off, length int64) error {
+	defer f.failStopFS.stalls.end(f.failStopFS.stalls.begin("preallocate", f.name))
+	return f.File.Preallocate(off, length)
+}
+
+func (f *failStopFile) Close() error {
+	if f.isClosed.Swap(true) {
+		return os.ErrClosed // a file with health checks would panic
+	}
+	f.failStopFS.openFiles.Delete(f)
+	defer f.failStopFS.stalls.end(f.failStopFS.stalls.begin("close", f.name))
+	return f.File.Close()
 }
 
 func (f *failStopFile) Sync() error {

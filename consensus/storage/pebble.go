@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -29,10 +30,13 @@ type PebbleConfig struct {
 	NewestFormat, OldestFormat uint64
 	// MaxOpenFiles limits the number of open tables; 0 means Pebble's default.
 	MaxOpenFiles int
+	// StallLimit is how long one disk operation may take before the store fails with ErrStalled;
+	// 0 means no limit.
+	StallLimit time.Duration
 	// Logger receives the messages of Pebble.
 	Logger zerolog.Logger
 	// OnFatal is called once when the store fails for good: a write or an fsync has
-	// failed, or data are corrupt (ErrCorrupt). The store then refuses all changes, and
+	// failed or stalled, or data are corrupt (ErrCorrupt). The store then refuses all changes, and
 	// the process should report the error and exit. Any goroutine may call OnFatal, even
 	// within Write with locks held, so OnFatal must not block or call the store. A Write
 	// that waits for a failed flush never returns.
@@ -60,6 +64,8 @@ type PebbleConfig struct {
 type PebbleStore struct {
 	db               *pebble.DB
 	failStopFS       *failStopFS
+	healthChecks     io.Closer
+	stopStallWatch   func()
 	dataDirLock      io.Closer
 	dataDir          string
 	snapshotDir      *snapshotDir
@@ -108,6 +114,8 @@ func (s *PebbleStore) Write(writes []GroupWrite, sync bool) error {
 	if err := s.checkUsable(); err != nil {
 		return err
 	}
+	// Pebble can also block a commit while no single file operation is slow.
+	defer s.failStopFS.stalls.end(s.failStopFS.stalls.begin("commit in", s.dataDir))
 	if err := s.stageWrites(writes); err != nil {
 		err = fmt.Errorf("storage: write refused: %w", err)
 		s.failStopFS.failPermanently(err)
@@ -431,10 +439,12 @@ func (s *PebbleStore) Close() error {
 		return nil
 	}
 	s.closed = true
+	defer s.stopStallWatch()
 	var err error
 	if !s.hasStuckLocks {
 		s.failStopFS.releaseBlocked()
 		err = errors.Join(s.batch.Close(), s.db.Close(), s.lastSyncedFile.Sync(), s.lastSyncedFile.Close(), s.peerCommitsFile.Sync(), s.peerCommitsFile.Close())
+		err = errors.Join(err, s.stopHealthChecks())
 	}
 	// Later errors are only consequences of the first one.
 	if fatal := s.failStopFS.fatalError(); fatal != nil {

@@ -48,10 +48,15 @@ const (
 func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 	cfg.Dir = cfg.FS.PathJoin(cfg.Dir) // cleaned, because failStopFS compares paths
 	in := func(name string) string { return cfg.FS.PathJoin(cfg.Dir, name) }
+	// Pebble adds its health checks only to a file system of its own choice.
+	checked, healthChecks := vfs.WithDiskHealthChecks(cfg.FS, slowOperationTime, nil, func(info vfs.DiskSlowInfo) {
+		cfg.Logger.Warn().Msg(info.String())
+	})
+	reportedPaths := []string{in(walDirName), in(snapshotsDirName), in(lastSyncedFileName), in(peerCommitsFileName)}
 	s := &PebbleStore{
-		failStopFS: newFailStopFS(cfg.FS, in(walDirName), in(snapshotsDirName), in(lastSyncedFileName), in(peerCommitsFileName)),
-		dataDir:    cfg.Dir,
-		groups:     make(map[uint64]GroupState), stagedGroups: make(map[uint64]GroupState),
+		failStopFS: newFailStopFS(checked, reportedPaths...), healthChecks: healthChecks,
+		dataDir: cfg.Dir,
+		groups:  make(map[uint64]GroupState), stagedGroups: make(map[uint64]GroupState),
 	}
 	if err := makeDurableDir(cfg.FS, cfg.Dir); err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", cfg.Dir, err)
@@ -59,8 +64,16 @@ func OpenPebble(cfg PebbleConfig) (*PebbleStore, error) {
 	if err := s.lockDataDir(cfg); err != nil {
 		return nil, err
 	}
+	s.stopStallWatch = s.watchForStalls(cfg)
 	// Pebble flushes in the background even during Open, and such a flush can fail.
-	if err := s.failStopFS.runUntilFailure(func() error { return s.openAndVerify(cfg) }); err != nil {
+	open := func() error {
+		if err := s.openAndVerify(cfg); err != nil {
+			return errors.Join(err, s.stopHealthChecks())
+		}
+		return nil
+	}
+	if err := s.failStopFS.runUntilFailure(open); err != nil {
+		s.stopStallWatch()
 		err = errors.Join(asCorruption(cfg.Dir, err), s.dataDirLock.Close())
 		if errors.Is(err, ErrCorrupt) {
 			return nil, err
