@@ -31,6 +31,7 @@ type campaignState struct {
 	postponedTransfer postponedTransfer
 	lostLeader        lostLeader
 	tickedCommits     tickedCommits
+	voteWait          voteWait
 	// Format 4: v0.2.0 deleted replicas and started them again under the same id. tombstone is the
 	// end of the deleted log. A candidate with a worse log gets no vote here, not even this replica.
 	tombstone storage.EntryID

@@ -20,7 +20,8 @@ type ReplicaWrite struct {
 type pendingWrite struct {
 	writeNumber           uint64
 	submittedAt           time.Duration
-	firstIndex, lastIndex uint64        // of the written entries; 0 if there are none
+	firstIndex, lastIndex uint64 // of the written entries; 0 if there are none
+	entryBytes            uint64
 	changesVote           bool          // the write changes Term or Vote
 	overtakenAfter        time.Duration // when another voter had entries that this write has not made durable; 0: not yet
 	onDurable             func()        // called when the write has returned; may be nil
@@ -34,6 +35,7 @@ type durabilityTracker struct {
 	lastWriteNumber    uint64
 	durableIndex       uint64 // the log is durable up to this index
 	pendingWrites      []pendingWrite
+	pendingBytes       uint64 // of the entries in pendingWrites
 	heldMessages       []heldMessage
 	submittedHardState raftpb.HardState // the latest that was submitted to the store
 	submittedEntryTerm uint64           // the greatest term of a submitted entry
@@ -58,6 +60,8 @@ func (d *durabilityTracker) submitWrite(now time.Duration, part storage.GroupWri
 	o := pendingWrite{writeNumber: d.lastWriteNumber, submittedAt: now, changesVote: vote, onDurable: then}
 	if n := len(part.Entries); n > 0 {
 		o.firstIndex, o.lastIndex = part.Entries[0].Index, part.Entries[n-1].Index
+		o.entryBytes = storage.SizeOf(part.Entries)
+		d.pendingBytes += o.entryBytes
 		d.durableIndex = min(d.durableIndex, o.firstIndex-1) // this write replaces the entries behind it
 	}
 	d.pendingWrites = append(d.pendingWrites, o)
@@ -94,6 +98,7 @@ func (d *durabilityTracker) completeWrites(seq uint64, send func(raftpb.Message)
 	n := 0
 	for ; n < len(d.pendingWrites) && d.pendingWrites[n].writeNumber <= seq; n++ {
 		o := d.pendingWrites[n]
+		d.pendingBytes -= o.entryBytes
 		if o.lastIndex > 0 {
 			d.durableIndex = o.lastIndex
 		}
@@ -120,19 +125,31 @@ func (d *durabilityTracker) hasPendingVote() bool {
 
 // holdMessage keeps m until all writes submitted so far have returned. If there are none,
 // it returns false and does not keep m.
+//
+// raft tolerates the loss of any message but a MsgSnap (R21), of which there is one per follower.
+// So a heartbeat or its response replaces an earlier one, and other messages beyond the bound are
+// dropped.
 func (d *durabilityTracker) holdMessage(m raftpb.Message) bool {
 	if len(d.pendingWrites) == 0 {
 		return false
 	}
-	d.heldMessages = append(d.heldMessages, heldMessage{awaitedWrite: d.lastWriteNumber, message: m})
+	if m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgHeartbeatResp {
+		d.heldMessages = slices.DeleteFunc(d.heldMessages, func(h heldMessage) bool {
+			return h.awaitedWrite == d.lastWriteNumber && h.message.Type == m.Type && h.message.To == m.To
+		})
+	}
+	if len(d.heldMessages) < maxBacklogMessages || m.Type == raftpb.MsgSnap {
+		d.heldMessages = append(d.heldMessages, heldMessage{awaitedWrite: d.lastWriteNumber, message: m})
+	}
 	return true
 }
 
-// oldestWriteAge returns for how long the oldest pending write has been running, 0 if
-// none is pending.
-func (d *durabilityTracker) oldestWriteAge(now time.Duration) time.Duration {
-	if len(d.pendingWrites) == 0 {
-		return 0
+// oldestEntryWrite returns the oldest pending write that has entries, or nil.
+func (d *durabilityTracker) oldestEntryWrite() *pendingWrite {
+	for i := range d.pendingWrites {
+		if d.pendingWrites[i].lastIndex > 0 {
+			return &d.pendingWrites[i]
+		}
 	}
-	return now - d.pendingWrites[0].submittedAt
+	return nil
 }

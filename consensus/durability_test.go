@@ -97,9 +97,6 @@ func TestR2DiskHoldsMessages(t *testing.T) {
 	submit(3, false)
 	hold(4)
 	submit(4, false)
-	if got := d.oldestWriteAge(5 * time.Second); got != 4*time.Second {
-		t.Errorf("the oldest write is out for %v", got)
-	}
 	free(1, 1, 2)
 	if !d.hasPendingVote() {
 		t.Error("the vote is not open")
@@ -108,12 +105,9 @@ func TestR2DiskHoldsMessages(t *testing.T) {
 	if d.hasPendingVote() {
 		t.Error("the vote is open still")
 	}
-	if got := d.oldestWriteAge(5 * time.Second); got != time.Second {
-		t.Errorf("the oldest write is out for %v", got)
-	}
 	hold(5)
 	free(4, 5)
-	if !slices.Equal(returned, []int{1, 2, 3, 4}) || d.oldestWriteAge(time.Hour) != 0 {
+	if !slices.Equal(returned, []int{1, 2, 3, 4}) || len(d.pendingWrites) != 0 {
 		t.Errorf("returned %v", returned)
 	}
 }

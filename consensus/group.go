@@ -64,6 +64,8 @@ type Group struct {
 	// statusWatchers are called once each, when the status changes next.
 	statusWatchers map[*func()]struct{}
 	isStopped      bool
+	// postedReports are the tasks of postReport that are in the inbox.
+	postedReports map[peerReport]struct{}
 
 	observeApply func(time.Duration) // gets the duration of turns that applied entries
 
@@ -92,6 +94,7 @@ func newGroup(n *Node, r *Replica) *Group {
 		id: r.group, node: n, replica: r,
 		observeApply: func(time.Duration) {},
 		wakeSignal:   make(chan struct{}, 1), loopEnded: make(chan struct{}), statusWatchers: make(map[*func()]struct{}),
+		postedReports: make(map[peerReport]struct{}),
 	}
 	st := r.Status()
 	g.publishedStatus.Store(&st)
@@ -143,7 +146,7 @@ func (g *Group) TransferLeader(to NodeID) error {
 	if !CanTakeOver(g.Progress(), to) {
 		return ErrCannotTakeOver
 	}
-	g.PostTask(func(now time.Duration) { g.replica.TransferLeader(now, to) })
+	g.postReport(peerReport{reportTransferWanted, to}, func(now time.Duration) { g.replica.TransferLeader(now, to) })
 	return nil
 }
 
@@ -196,6 +199,32 @@ func (g *Group) OnStatusChange(f func()) (cancel func()) {
 func (g *Group) PostTask(f func(now time.Duration)) {
 	// The error is ignored: a stopped group needs no events.
 	_ = g.addToInbox(func(in *ReplicaInbox) bool { in.PostedTasks = append(in.PostedTasks, f); return true })
+}
+
+// peerReport is an event about another node that can recur without limit.
+type peerReport struct {
+	kind peerReportKind
+	node NodeID
+}
+
+type peerReportKind int
+
+const (
+	reportUnreachable peerReportKind = iota
+	reportDisconnected
+	reportTransferWanted
+)
+
+// postReport is PostTask, unless the same report is in the inbox already. Reports would otherwise
+// pile up while the loop waits for a read from a hung disk.
+func (g *Group) postReport(report peerReport, f func(now time.Duration)) {
+	_ = g.addToInbox(func(in *ReplicaInbox) bool { // as in PostTask
+		if _, isPosted := g.postedReports[report]; !isPosted {
+			g.postedReports[report] = struct{}{}
+			in.PostedTasks = append(in.PostedTasks, f)
+		}
+		return true
+	})
 }
 
 func (g *Group) postMessage(m *raftpb.Message) {
@@ -266,6 +295,7 @@ func (g *Group) runLoop() {
 		in, ending = g.swapInbox(in)
 		now := g.node.Now()
 		in.ResumedAt = g.node.standstillDetector.DetectStandstill(now)
+		in.DiskStallTime = g.node.DiskStallTime()
 		g.groupMetrics.Proposals.Add(uint64(len(in.Proposals)))
 		applied := g.replica.applied.Index
 		out := g.replica.ProcessInbox(now, &in)
@@ -303,6 +333,7 @@ func (g *Group) swapInbox(used ReplicaInbox) (in ReplicaInbox, ending bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	in = g.inbox
+	clear(g.postedReports)
 	g.inbox = ReplicaInbox{
 		Messages: used.Messages[:0], Proposals: used.Proposals[:0], MemberChanges: used.MemberChanges[:0],
 		Queries: used.Queries[:0], PostedTasks: used.PostedTasks[:0],

@@ -108,7 +108,11 @@ type membershipState struct {
 // queueMemberChanges queues changes until an entry of this leader's term is applied.
 // Before that, the log may have an earlier leader's change that is not applied here yet.
 func (r *Replica) queueMemberChanges(c []MemberChangeRequest) {
-	r.members.queuedChanges = append(r.members.queuedChanges, c...)
+	for _, change := range c {
+		if !appendWithin(&r.members.queuedChanges, maxQueuedChanges, change) {
+			change.Done(ErrOverloaded)
+		}
+	}
 }
 
 // appendChanges appends the first change in the queue that is possible, and answers the
@@ -328,10 +332,11 @@ func (r *Replica) checkCaughtUp(p *PeerProgress) error {
 	return nil
 }
 
-// isRecentlyActive reports whether a peer has answered within an election timeout.
+// isRecentlyActive reports whether a peer has answered within an election timeout. A peer with a
+// stalled disk counts as down.
 func (r *Replica) isRecentlyActive(now time.Duration, peer uint64) bool {
 	at, ok := r.contacts.lastResponseAt[peer]
-	return ok && now-at <= r.config.ElectionTimeout
+	return ok && now-at <= r.config.ElectionTimeout && !r.contacts.isStalled[peer]
 }
 
 func (r *Replica) refuseChanges(err error) {
@@ -440,7 +445,7 @@ type PeerProgress struct {
 	raftID         uint64
 	MatchIndex     uint64 // the member has the log up to this index
 	EntriesBehind  uint64 // the member may lack this many entries of the leader's log
-	RecentlyActive bool   // the member has answered within an election timeout
+	RecentlyActive bool   // the member has answered within an election timeout, and its disk works
 	// HasCaughtUp is set if the member is up, and has the entry that made the present members and
 	// nearly all others.
 	HasCaughtUp bool

@@ -168,6 +168,7 @@ func Open(cfg Config, store storage.Store) (*Node, error) {
 		LocalHello: self, Listener: cfg.Listener, Dialer: cfg.Dialer, Certificates: cfg.Certificates,
 		AnswerJoinRequest: cfg.AnswerJoinRequest, PeerAddresses: peers, OnRefusal: cfg.Observer.OnRefusal, Logger: cfg.Logger,
 		ElectionTimeout: cfg.ElectionTimeout, OnPeerFound: n.locatePeer,
+		IsDiskStalled: n.IsDiskStalled,
 	}, (*transportHandler)(n))
 	go n.storeWriter.runLoop()
 	n.transport.Start()
@@ -570,14 +571,16 @@ func (h *transportHandler) PeerDisconnected(p transport.Hello) {
 	h.peerRegistry.ProcessDisconnected(p.Boot)
 	h.mu.Unlock()
 	for _, g := range (*Node)(h).Groups() {
-		g.PostTask(func(now time.Duration) { g.replica.PeerDisconnected(now, NodeID(p.Node)) })
+		report := peerReport{reportDisconnected, NodeID(p.Node)}
+		g.postReport(report, func(now time.Duration) { g.replica.PeerDisconnected(now, report.node) })
 	}
 	h.cfg.PeerDisconnected(p)
 }
 
 func (h *transportHandler) PeerUnreachable(to uint64) {
 	for _, g := range (*Node)(h).Groups() {
-		g.PostTask(func(time.Duration) { g.replica.ReportUnreachable(NodeID(to)) })
+		report := peerReport{reportUnreachable, NodeID(to)}
+		g.postReport(report, func(time.Duration) { g.replica.ReportUnreachable(report.node) })
 	}
 }
 

@@ -27,6 +27,12 @@ type pendingReads struct {
 	readContexts  readContexts
 }
 
+// awaitsContext reports whether a heartbeat response with this context can confirm the current round.
+func (p *pendingReads) awaitsContext(context []byte) bool {
+	rd := p.currentRound
+	return rd != nil && !rd.isConfirmed && slices.Contains(rd.requestContexts, string(context))
+}
+
 // readIndexRound is one confirmation of the leadership (R5) for all queries that were
 // waiting when it began. A quorum must acknowledge a heartbeat with a context that was
 // never used before.

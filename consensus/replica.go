@@ -9,7 +9,6 @@ import (
 	"github.com/rs/zerolog"
 	"go.etcd.io/etcd/raft/v3"
 	"go.etcd.io/etcd/raft/v3/raftpb"
-	"go.etcd.io/etcd/raft/v3/tracker"
 
 	"lockd/consensus/storage"
 )
@@ -20,14 +19,6 @@ const (
 	maxUncommittedBytes = 64 << 20 // size of the proposals that are not committed yet
 	maxPendingWrites    = 8        // of one group
 	maxTransferLag      = 1024     // a node must not take over if it has more entries than this left to get or apply
-
-	// hungDiskRatio is how many times as long as another voter a leader may need for a write. Either
-	// one may have to wait for an earlier write, which takes as long again, and the times vary.
-	hungDiskRatio = 4
-
-	// A follower whose oldest write is older than maxAnsweredWriteAge does not answer
-	// heartbeats. The leader sends a message for each answer, and they would fill the memory.
-	maxAnsweredWriteAge = 10 * time.Second
 )
 
 // Replica makes the decisions of one raft group on one node. It passes events to the raft
@@ -74,6 +65,7 @@ type readyState struct {
 	held              *raft.Ready     // blocks the next Ready until Advance is called for it
 	postponedSnapshot *raftpb.Message // a MsgSnap that waits for the end of held
 	isInstalling      bool            // the snapshot of held is being installed
+	stepped           steppedBacklog
 }
 
 // replicaTurn is the present turn of a replica.
@@ -81,6 +73,8 @@ type replicaTurn struct {
 	startedAt time.Duration
 	resumedAt time.Duration // see ReplicaInbox.ResumedAt
 	actions   ReplicaActions
+
+	diskStallTime time.Duration // see ReplicaInbox.DiskStallTime
 }
 
 // peerContacts tells when the other replicas were last heard from.
@@ -88,6 +82,9 @@ type peerContacts struct {
 	last           time.Duration            // when a leader, or as a leader a quorum, was last heard from
 	lastResponseAt map[uint64]time.Duration // when each peer last answered
 	caughtUpAt     map[uint64]time.Duration // when each peer last reported that it is not lagging (isLagging)
+	isStalled      map[uint64]bool          // the peers whose last heartbeat response had the stalledHint
+	// promptedSinceTick are the peers for whose heartbeat response raft may have sent an append.
+	promptedSinceTick []uint64
 }
 
 // leadership is the leadership of this replica, as its state machine and its clients see
@@ -131,6 +128,8 @@ type ReplicaInbox struct {
 	// ResumedAt is when the process last resumed after a standstill (StandstillDetector),
 	// 0 if it never stood still.
 	ResumedAt time.Duration
+	// DiskStallTime is the current result of Node.DiskStallTime.
+	DiskStallTime time.Duration
 	// PostedTasks are functions that call methods of the Replica, such as
 	// ReportUnreachable.
 	PostedTasks []func(now time.Duration)
@@ -235,7 +234,10 @@ func newReplica(c ReplicaConfig, st storage.GroupState) (*Replica, error) {
 		log:       newReplicaLog(c.Store, st, c.ReplayBounds.CachedLogBytes),
 		hardState: st.HardState, durability: durabilityTracker{durableIndex: st.LastIndex, submittedHardState: st.HardState},
 		applied: storage.EntryID{Index: st.Snapshot.Index, Term: st.Snapshot.Term}, campaign: campaignState{tombstone: st.TombstoneEntry},
-		contacts:        peerContacts{lastResponseAt: map[uint64]time.Duration{}, caughtUpAt: map[uint64]time.Duration{}},
+		contacts: peerContacts{
+			lastResponseAt: map[uint64]time.Duration{}, caughtUpAt: map[uint64]time.Duration{},
+			isStalled: map[uint64]bool{},
+		},
 		refusedMessages: refusedMessages{log: logger, onRefusal: c.OnRefusal},
 	}
 	r.setConfState(st.Snapshot.ConfState)
@@ -263,6 +265,7 @@ func (r *Replica) electionTicks() int { return int(r.config.ElectionTimeout / r.
 func (r *Replica) ProcessInbox(now time.Duration, in *ReplicaInbox) *ReplicaActions {
 	r.beginTurn(now)
 	r.turn.resumedAt = in.ResumedAt
+	r.turn.diskStallTime = in.DiskStallTime
 	if in.LastDurableWrite > 0 {
 		r.handleDurableWrites(in.LastDurableWrite)
 	}
@@ -301,28 +304,42 @@ func (r *Replica) handleMessages(now time.Duration, messages []raftpb.Message) {
 		if r.isCandidateBehindTombstone(m) || r.postponeTransfer(now, m) || r.postponeSnapshot(m) {
 			continue
 		}
+		if r.isSurplusResponse(m) {
+			r.noteContact(now, m)
+			continue
+		}
+		if !r.admitMessage(m) {
+			continue
+		}
 		if err := r.stepMessage(m); err != nil {
 			r.refusedMessages.recordRefusal(now, r.group, m, err)
 			continue
 		}
-		switch m.Type {
-		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
-			r.contacts.last = now
-		case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-			r.contacts.lastResponseAt[m.From] = now
-		}
-		if m.Type == raftpb.MsgHeartbeatResp && !m.Reject {
+		r.noteContact(now, m)
+	}
+}
+
+// noteContact records what a valid message shows about its sender.
+func (r *Replica) noteContact(now time.Duration, m *raftpb.Message) {
+	switch m.Type {
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		r.contacts.last = now
+	case raftpb.MsgAppResp:
+		r.contacts.lastResponseAt[m.From] = now
+	case raftpb.MsgHeartbeatResp:
+		r.contacts.lastResponseAt[m.From] = now
+		r.contacts.noteStallHint(m)
+		if !m.Reject {
 			r.contacts.caughtUpAt[m.From] = now
 		}
+	case raftpb.MsgVoteResp:
+		r.campaign.voteWait.noteResponse(now, m)
 	}
 }
 
 func (r *Replica) handleTick(now time.Duration) {
-	if r.mayCampaign() {
-		r.rawNode.Tick()
-	} else {
-		r.rawNode.TickQuiesced() // like Tick, but without a campaign
-	}
+	r.tickRaft(now)
+	r.contacts.promptedSinceTick = r.contacts.promptedSinceTick[:0]
 	r.campaign.tickedCommits = tickedCommits{previous: r.campaign.tickedCommits.last, last: r.CommitIndex()}
 	r.pendingProposals.endExpired(now)
 	if r.leadership.leadingTerm != 0 {
@@ -363,7 +380,10 @@ func (r *Replica) handleQueries(now time.Duration, queries []Query) {
 			q.Done(r.stateMachine.Query(now, q.ReceivedAt, q.MachineQuery), nil)
 			continue
 		}
-		r.pendingReads.queuedQueries = append(r.pendingReads.queuedQueries, q)
+		if !appendWithin(&r.pendingReads.queuedQueries, maxQueuedRequests, q) {
+			q.Done(nil, ErrOverloaded)
+			continue
+		}
 		r.stateMachine.ExpectQuery(q.ReceivedAt, q.MachineQuery)
 	}
 }
@@ -562,6 +582,7 @@ func (r *Replica) proposalRefusal() error {
 func (r *Replica) handleReady(now time.Duration) {
 	for r.ready.held == nil && r.applicableCount() < r.config.ReplayBounds.AppliedPerTurn && r.rawNode.HasReady() {
 		rd := r.rawNode.Ready()
+		r.ready.stepped = steppedBacklog{}
 		commitBefore := r.hardState.Commit
 		if !raft.IsEmptyHardState(rd.HardState) {
 			r.hardState = rd.HardState
@@ -583,6 +604,9 @@ func (r *Replica) handleReady(now time.Duration) {
 		} else {
 			r.rawNode.Advance(rd)
 		}
+	}
+	if r.ready.held == nil && !r.rawNode.HasReady() {
+		r.ready.stepped = steppedBacklog{} // raft has ignored the messages
 	}
 	r.applyCommitted(now)
 }
@@ -612,7 +636,11 @@ func (r *Replica) persistReady(now time.Duration, rd raft.Ready, commitBefore ui
 		return
 	}
 	vote := !raft.IsEmptyHardState(rd.HardState) && r.changesVote(rd)
-	r.submitWrite(now, storage.GroupWrite{HardState: r.hardState, Entries: rd.Entries}, vote, nil)
+	var onDurable func()
+	if vote {
+		onDurable = r.timeOwnVote(now)
+	}
+	r.submitWrite(now, storage.GroupWrite{HardState: r.hardState, Entries: rd.Entries}, vote, onDurable)
 	if n := len(rd.Entries); n > 0 {
 		r.durability.noteEntryTerm(rd.Entries[n-1].Term, commitBefore)
 	}
@@ -645,8 +673,8 @@ func (r *Replica) advanceHeldReady() {
 // answers to heartbeats, so that a leader is confirmed while disks are slow, and the
 // MsgTimeoutNow of a leader with a hung disk, which could not hand over otherwise (R21).
 func (r *Replica) sendOrHold(m raftpb.Message) {
-	early := m.Type == raftpb.MsgApp || m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgTimeoutNow && r.hasGivenUpTerm() ||
-		m.Type == raftpb.MsgHeartbeatResp && r.durability.oldestWriteAge(r.turn.startedAt) < maxAnsweredWriteAge
+	early := m.Type == raftpb.MsgApp || m.Type == raftpb.MsgHeartbeat || m.Type == raftpb.MsgHeartbeatResp ||
+		m.Type == raftpb.MsgTimeoutNow && r.hasGivenUpTerm()
 	if early && !r.durability.hasPendingVote() || !r.durability.holdMessage(m) {
 		r.sendMessage(m)
 	}
@@ -664,7 +692,11 @@ func (r *Replica) sendMessage(m raftpb.Message) {
 	case raftpb.MsgTimeoutNow:
 		m.Commit = r.CommitIndex()
 	case raftpb.MsgHeartbeatResp:
-		m.Reject = r.isLagging() // raft ignores Reject in this message; handleMessages reads it
+		// raft ignores Reject and RejectHint in this message; noteContact reads them.
+		m.Reject = r.isLagging() || r.isDiskStalled()
+		if r.isDiskStalled() {
+			m.RejectHint = stalledHint
+		}
 	}
 	m.Commit = min(m.Commit, r.durability.commitLimit())
 	if !r.leadership.delayedCommits.delayIfEmpty(r.turn.startedAt, r.config.Heartbeat/10, m) {
@@ -740,46 +772,6 @@ func (r *Replica) applyConfChange(e *raftpb.Entry) {
 	}
 	r.log.confChangeIndex = e.Index
 	r.members.isUnconfirmed = r.leadership.leadingTerm != 0
-}
-
-// stepAsideOnHungDisk gives up the leadership when a write takes longer than an election
-// timeout, and much longer than at another voter. raft has no call to step down, so this
-// leader asks the most advanced voter to take over, and sends no other messages in its
-// term (R21).
-//
-// If all disks are slow, the leader stays: elections need writes too, and the group would
-// have no leader until the disks are faster.
-func (r *Replica) stepAsideOnHungDisk(now time.Duration) {
-	if r.leadership.leadingTerm == 0 || len(r.durability.pendingWrites) == 0 {
-		return
-	}
-	oldest := &r.durability.pendingWrites[0]
-	age := now - oldest.submittedAt
-	if oldest.overtakenAfter != 0 && age <= r.config.ElectionTimeout {
-		return
-	}
-	best, match := r.mostAdvancedVoter()
-	if best == 0 || match <= r.durability.durableIndex {
-		return // no other voter answers, or none has written more than this one
-	}
-	if oldest.overtakenAfter == 0 {
-		oldest.overtakenAfter = max(age, 1)
-	}
-	if age <= max(r.config.ElectionTimeout, hungDiskRatio*oldest.overtakenAfter) {
-		return
-	}
-	r.giveUpLeadership(r.leadership.leadingTerm)
-}
-
-// mostAdvancedVoter returns the voter with the longest log that answers, and the index up to
-// which it has the log. It returns 0 if none answers.
-func (r *Replica) mostAdvancedVoter() (best, match uint64) {
-	r.rawNode.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
-		if id != r.id && typ == raft.ProgressTypePeer && pr.RecentActive && pr.Match >= match {
-			best, match = id, pr.Match
-		}
-	})
-	return best, match
 }
 
 // giveUpLeadership ends a leadership that raft continues. From then on, only the voter

@@ -135,9 +135,11 @@ func (p *peer) startCall(payload []byte, done func([]byte, error)) (cancel func(
 }
 
 func (p *peer) status() PeerStatus {
+	link := p.activeLink.Load()
 	return PeerStatus{
 		Node:            p.node,
-		Connected:       p.activeLink.Load() != nil,
+		Connected:       link != nil,
+		IsDiskStalled:   link != nil && link.isDiskStalled.Load(),
 		SentMessages:    p.sentMessages.Load(),
 		DroppedMessages: p.droppedMessages.Load(),
 	}

@@ -24,11 +24,12 @@ var (
 // peerLink is a connection to a peer with two streams: one for messages, and one for
 // requests and their answers. If one stream fails, the link ends.
 type peerLink struct {
-	peer         *peer
-	startedAt    time.Time
-	messageQueue *messageQueue
-	pendingCalls *pendingCalls
-	watchdog     watchdog
+	peer          *peer
+	startedAt     time.Time
+	messageQueue  *messageQueue
+	pendingCalls  *pendingCalls
+	watchdog      watchdog
+	isDiskStalled atomic.Bool // at the peer
 }
 
 // connectAndRun connects to the peer and runs the link until it breaks. It returns the
@@ -141,11 +142,23 @@ func (l *peerLink) sendPing() {
 	l.pendingCalls.enqueueRecord(streamRecord{kind: kindPing, id: uint64(time.Since(l.startedAt))})
 }
 
+const pongDiskStalled = 1 << 0
+
+// pongPayload returns Handler.LastSyncedCommit as a uvarint, and then an optional byte of flags.
+func (t *Transport) pongPayload() []byte {
+	payload := binary.AppendUvarint(nil, t.handler.LastSyncedCommit())
+	if t.cfg.IsDiskStalled != nil && t.cfg.IsDiskStalled() {
+		payload = append(payload, pongDiskStalled)
+	}
+	return payload
+}
+
 // handlePong reports the answer to a ping to the handler.
 func (l *peerLink) handlePong(by Hello, pong streamRecord) {
 	h := l.peer.transport.handler
 	if commit, n := binary.Uvarint(pong.payload); n > 0 {
 		h.PeerSynced(by, commit)
+		l.isDiskStalled.Store(len(pong.payload) > n && pong.payload[n]&pongDiskStalled != 0)
 	}
 	h.PingAnswered(by, max(0, time.Since(l.startedAt)-time.Duration(pong.id)))
 }

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"sync"
 
@@ -100,7 +99,7 @@ func (s *requestSession) handleRecord(r streamRecord) error {
 		}
 		return nil
 	case kindPing:
-		s.queueReply(streamRecord{kind: kindPong, id: r.id, payload: binary.AppendUvarint(nil, s.transport.handler.LastSyncedCommit())})
+		s.queueReply(streamRecord{kind: kindPong, id: r.id, payload: s.transport.pongPayload()})
 		return nil
 	default:
 		return errBadKind

@@ -34,7 +34,7 @@ const (
 	kindReply     recordKind = 3 // server: the reply to id
 	kindLostReply recordKind = 4 // server: the reply to id exists, but cannot be sent
 	kindPing      recordKind = 5 // client: answer with a kindPong of the same id
-	kindPong      recordKind = 6 // server: the payload is Handler.LastSyncedCommit as a uvarint
+	kindPong      recordKind = 6 // server: see pongPayload
 	kindRefuse    recordKind = 7 // client: the first and only record; the payload is the reason
 )
 

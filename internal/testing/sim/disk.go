@@ -75,6 +75,7 @@ type diskWriter struct {
 	node            *simulatedNode
 	pendingWrites   []ownedWrite
 	isWriting       bool
+	writeBeganAt    time.Duration
 	finishHungWrite func() // nil: no write hangs
 }
 
@@ -90,9 +91,17 @@ func (w *diskWriter) submitWrites(g *replicaShell, writes []consensus.ReplicaWri
 		w.pendingWrites = append(w.pendingWrites, ownedWrite{x, g})
 	}
 	if len(w.pendingWrites) > 0 && !w.isWriting {
-		w.isWriting = true
+		w.isWriting, w.writeBeganAt = true, w.node.sim.now
 		w.node.scheduleAfter(w.node.sim.randomDuration(0, 20*time.Microsecond), w.startWrite)
 	}
+}
+
+// stallTime returns for how long the current write has been running.
+func (w *diskWriter) stallTime() time.Duration {
+	if !w.isWriting {
+		return 0
+	}
+	return w.node.sim.now - w.writeBeganAt
 }
 
 // dropWritesOf removes the writes of a deleted replica, which would bring its data back.

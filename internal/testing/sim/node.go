@@ -436,6 +436,7 @@ func (g *replicaShell) takeTurn() {
 	g.inbox = consensus.ReplicaInbox{}
 	now := n.localClock()
 	in.ResumedAt = n.load.standstills.DetectStandstill(now)
+	in.DiskStallTime = n.disk.writer.stallTime()
 	out := g.replica.ProcessInbox(now, &in)
 	n.traceEvent("turn", uint64(g.id), g.replica.AppliedIndex(), func() string {
 		return fmt.Sprintf("%d messages, %d proposals, %d queries, %d ticks, wrote %d: %d messages, %d writes",

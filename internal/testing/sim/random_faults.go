@@ -95,6 +95,16 @@ var randomFaults = slices.Concat(commonFaults(), []randomFault{
 		n.disk.isHung = true
 		s.endFaultLater(8*time.Second, n.disk.resumeHungWrite)
 	}},
+	{"stalled disk", func(s *Sim) { // often for long enough that the node counts as down
+		n := s.randomNode()
+		n.disk.isHung = true
+		s.endFaultLater(30*time.Second, n.disk.resumeHungWrite)
+	}},
+	{"very slow disks of all nodes", func(s *Sim) {
+		for _, n := range s.nodes {
+			s.slowDownDisk(n, time.Second)
+		}
+	}},
 	{"fsync error", func(s *Sim) { s.failNextDiskOperation(s.randomNode(), errInputOutput, memstore.BeforeSync) }},
 	{"disk full", func(s *Sim) { s.failNextDiskOperation(s.randomNode(), errDiskFull, memstore.BeforeWrite) }},
 	{"disk rollback", func(s *Sim) {

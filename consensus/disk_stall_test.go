@@ -1,0 +1,187 @@
+package consensus
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/raft/v3/raftpb"
+
+	"lockd/consensus/storage"
+)
+
+func (n *testNet) runTicks(count int) {
+	for range count {
+		n.tick()
+		n.deliver()
+	}
+}
+
+// stallDisks sets the stall time that the turns of the nodes see.
+func (n *testNet) stallDisks(stall time.Duration, ids ...NodeID) {
+	for _, id := range ids {
+		n.nodes[id].r.turn.diskStallTime = stall
+	}
+}
+
+// The group writes nothing: the stall may be in another group, or in a snapshot file.
+func TestStalledFollowerCountsAsDown(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	for _, stall := range []time.Duration{diskStalledAfter - 1, diskStalledAfter, 0} {
+		n.stallDisks(stall, 3)
+		n.runTicks(1)
+		p, isUp := n.nodes[1].r.Progress(n.now)[1], stall < diskStalledAfter
+		if p.RecentlyActive != isUp || p.HasCaughtUp != isUp || p.CanTakeOver != isUp {
+			t.Errorf("stalled for %v: %+v", stall, p)
+		}
+	}
+}
+
+func TestStalledLeaderOfAnIdleGroupStepsAside(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	n.stallDisks(diskStalledAfter, 1, 3)
+	n.runTicks(1)
+	n.stallDisks(time.Minute, 1)
+	n.runTicks(2)
+	if n.nodes[2].sm.leads == 0 {
+		t.Error("the only node with a working disk does not lead")
+	}
+}
+
+func TestLeaderIsConfirmedWhileAllDisksHang(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	for _, node := range n.nodes {
+		node.slow = true
+	}
+	n.propose(1, "a")
+	for stall := time.Duration(0); stall < 3*diskStalledAfter; stall += testTick {
+		n.stallDisks(stall, 1)
+		n.stallDisks(stall-time.Second, 2, 3)
+		n.runTicks(1)
+	}
+	q := n.query(1, "a")
+	n.deliver()
+	q.want(t, "query", false)
+}
+
+// The time that a write without entries has hung says nothing about the disks of the others.
+func TestLeaderStepsAsideBehindAnOlderHungWrite(t *testing.T) {
+	n := newTestNet(t, 3)
+	n.elect(1)
+	n.nodes[1].slow = true
+	n.turn(1, func(r *Replica) { r.submitWrite(n.now, storage.GroupWrite{HardState: r.hardState}, false, nil) })
+	n.runTicks(10 * testElection)
+	n.propose(1, "a")
+	n.deliver()
+	n.runTicks(2 * testElection)
+	if n.nodes[2].sm.leads == 0 && n.nodes[3].sm.leads == 0 {
+		t.Error("no node took over")
+	}
+}
+
+func TestBacklogOfAHungFollowerIsBounded(t *testing.T) {
+	for name, tt := range map[string]struct {
+		prepare            func(*testNet)
+		rounds, entryBytes int
+	}{
+		"small entries": {func(*testNet) {}, 2 * maxBacklogMessages, 1},
+		"large entries": {func(*testNet) {}, 50, 1 << 20},
+		"new term":      {func(n *testNet) { n.elect(2); n.elect(1) }, 2 * maxBacklogMessages, 1},
+		"held Ready":    {func(n *testNet) { n.mustChange(1, addLearner(4)) }, 2 * maxBacklogMessages, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNet(t, 3)
+			n.elect(1)
+			hung := n.nodes[3]
+			hung.slow = true
+			tt.prepare(n)
+			for range tt.rounds {
+				n.propose(1, strings.Repeat("x", tt.entryBytes))
+				n.query(1, "a")
+				n.runTicks(1)
+			}
+			messages, size := len(hung.r.durability.heldMessages), hung.r.log.cachedBytes
+			if hung.r.ready.held != nil {
+				inRaft := hung.r.rawNode.Ready() // the replica is of no further use
+				messages += len(inRaft.Messages)
+			}
+			writes := len(hung.pendingWrites)
+			if messages > maxBacklogMessages+10 || writes > maxBacklogWrites || size > maxBacklogBytes+2<<20 {
+				t.Fatalf("%d messages, %d writes and %d bytes wait", messages, writes, size)
+			}
+			if hung.r.ready.held != nil {
+				return
+			}
+			hung.slow = false
+			n.flush(3)
+			n.runTicks(3)
+			if !slices.Equal(hung.sm.list, n.nodes[1].sm.list) {
+				t.Errorf("the follower has applied %d of %d entries", len(hung.sm.list), tt.rounds)
+			}
+		})
+	}
+}
+
+func TestRequestsThatWaitForAHungLeaderAreBounded(t *testing.T) {
+	n := newTestNet(t, 1)
+	n.elect(1)
+	n.nodes[1].slow = true
+	for range maxPendingWrites {
+		n.propose(1, "a")
+	}
+	refused := 0
+	count := func(err error) {
+		if errors.Is(err, ErrOverloaded) {
+			refused++
+		}
+	}
+	n.query(1, "a") // its round waits for the write
+	queries := slices.Repeat([]Query{{MachineQuery: "a", Done: func(_ any, err error) { count(err) }}}, maxQueuedRequests)
+	changes := slices.Repeat([]MemberChangeRequest{{MemberChange: addLearner(2), Done: count}}, maxQueuedChanges)
+	for range 2 {
+		n.turn(1, func(r *Replica) {
+			r.handleQueries(n.now, queries)
+			r.queueMemberChanges(changes)
+		})
+	}
+	if want := maxQueuedRequests + maxQueuedChanges; refused != want {
+		t.Errorf("%d requests were refused, want %d", refused, want)
+	}
+}
+
+func TestLateResponsesCauseNoBurstOfAppends(t *testing.T) {
+	for _, isProbed := range []bool{true, false} {
+		n := newTestNet(t, 3)
+		n.elect(1)
+		n.drop = isolate(3)
+		if isProbed {
+			n.turn(1, func(r *Replica) { r.ReportUnreachable(3) })
+		}
+		for range maxInflightMessages + 20 {
+			n.propose(1, strings.Repeat("x", maxMessageBytes/4))
+			n.deliver()
+		}
+		response := raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: 3, To: 1, Term: n.nodes[1].sm.leads}
+		n.turn(1, func(r *Replica) { r.handleMessages(n.now, slices.Repeat([]raftpb.Message{response}, 1000)) })
+		if sent := len(n.nodes[1].sent); sent != 1 {
+			t.Errorf("probed: %v: %d appends, want 1", isProbed, sent)
+		}
+	}
+}
+
+func TestReportsDoNotPileUpInTheInbox(t *testing.T) {
+	g := newGroup(nil, newTestNet(t, 1).nodes[1].r)
+	for range 2 {
+		for i := range 100 {
+			g.postReport(peerReport{reportUnreachable, NodeID(i % 2)}, func(time.Duration) {})
+		}
+		if in, _ := g.swapInbox(ReplicaInbox{}); len(in.PostedTasks) != 2 {
+			t.Errorf("%d tasks for two nodes", len(in.PostedTasks))
+		}
+	}
+}
