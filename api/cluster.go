@@ -24,7 +24,7 @@ type Cluster struct {
 func (c *Cluster) ToleratedFailures() int {
 	up := make(map[string]bool)
 	for _, n := range c.Nodes {
-		up[n.Name] = n.Up
+		up[n.Name] = n.Up && !n.DiskStalled
 	}
 	least := len(c.Nodes)
 	for _, g := range c.Groups {
@@ -48,6 +48,8 @@ type Node struct {
 	Role       string    `json:"role"` // in the system group: "voter" or "learner"
 	State      NodeState `json:"state"`
 	Version    string    `json:"version"` // "" until the node has reported it
+	// DiskStalled: the node is up, but waits for its disk. It counts as failed.
+	DiskStalled bool `json:"disk_stalled,omitzero"`
 }
 
 // NodeState is the state that the cluster wants a node to be in, whether the

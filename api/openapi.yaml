@@ -1884,6 +1884,9 @@ components:
               listen: {type: string}
               peer_listen: {type: string}
               up: {type: boolean}
+              disk_stalled:
+                type: boolean
+                description: The node is up, but has waited for its disk for 10 s or longer. Omitted if false.
               role: {type: string, enum: [voter, learner], description: In the system's group.}
               state:
                 type: string

@@ -22,11 +22,12 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 		return api.Cluster{}, err
 	}
 	c := api.Cluster{ID: t.ClusterID, Version: n.cfg.Hello.Version, Node: n.cfg.Name, Format: t.ClusterFormat, Epoch: t.RingEpoch, Insecure: n.cfg.IsInsecure}
-	up := n.connectedNodes()
+	up, stalled := n.connectedNodes(), n.stalledNodes()
 	for _, m := range t.Nodes {
 		id := consensus.NodeID(m.Id)
 		c.Nodes = append(c.Nodes, api.Node{
 			Name: m.Name, Listen: m.Listen, PeerListen: m.PeerListen, Up: id == n.core.Self || up[id], Role: n.systemGroupRole(id), State: nodeState(t, m), Version: m.Version,
+			DiskStalled: stalled[id],
 		})
 	}
 	for _, g := range n.sortedGroups() {
@@ -44,6 +45,15 @@ func (n *Node) DescribeCluster(ctx context.Context) (api.Cluster, error) {
 	slices.SortFunc(c.Groups, func(a, b api.Group) int { return cmp.Compare(a.ID, b.ID) })
 	c.Moves = moveViews(t.ActiveMoves)
 	return c, nil
+}
+
+// stalledNodes returns the nodes that report a stalled disk, including this one.
+func (n *Node) stalledNodes() map[consensus.NodeID]bool {
+	stalled := map[consensus.NodeID]bool{n.core.Self: n.raftNode.IsDiskStalled()}
+	for _, p := range n.raftNode.Transport().PeerStatuses() {
+		stalled[consensus.NodeID(p.Node)] = p.IsDiskStalled
+	}
+	return stalled
 }
 
 // remoteViewTimeout is how long DescribeCluster waits for the leaders on other nodes.

@@ -63,6 +63,9 @@ func (n *Node) hostedGroups(t *routing.Topology) []consensus.GroupID {
 	return ids
 }
 
+// DiskStallTime returns for how long the oldest unfinished disk operation has been running.
+func (n *Node) DiskStallTime() time.Duration { return n.raftNode.DiskStallTime() }
+
 // NotReadyGroups implements the Service of the REST API.
 func (n *Node) NotReadyGroups() []api.GroupNotReady {
 	var not []api.GroupNotReady
@@ -73,10 +76,13 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 	if t == nil {
 		add(routing.SystemGroup, "this node has not heard from a majority of its cluster yet")
 	}
+	isDiskStalled := n.raftNode.IsDiskStalled()
 	for _, g := range n.sortedGroups() {
 		stored, known := n.catchUpGoals.appliedGoals.Load(g.ID())
 		goal, _ := stored.(uint64)
 		switch {
+		case isDiskStalled:
+			add(g.ID(), "the disk of this node has stalled")
 		case t != nil && g.ID() != routing.SystemGroup && !routing.IsMember(n.core.Self, g.Status()):
 			// Other nodes serve the group.
 		case n.knownLeader(g.Status()) == 0:

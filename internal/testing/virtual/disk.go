@@ -17,6 +17,7 @@ type virtualDisk struct {
 
 	syncTime      atomic.Int64                  // a time.Duration; 0: usualSyncTime
 	hungUntil     atomic.Pointer[chan struct{}] // nil: syncs do not hang; else they wait until it is closed
+	syncBeganAt   atomic.Pointer[time.Time]     // nil: no sync is running
 	nextSyncFails atomic.Bool
 	lostWrites    int // of all processes so far, in power losses
 }
@@ -32,6 +33,8 @@ func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
 	if err := d.WriteUnsynced(writes); err != nil {
 		return err
 	}
+	d.syncBeganAt.Store(new(time.Now()))
+	defer d.syncBeganAt.Store(nil)
 	hung, fails := d.hungUntil.Load(), d.nextSyncFails.Swap(false)
 	time.Sleep(cmp.Or(time.Duration(d.syncTime.Load()), usualSyncTime))
 	if hung != nil {
@@ -41,6 +44,14 @@ func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
 		return syscall.EIO
 	}
 	return d.Store.Write(nil, true)
+}
+
+// StallTime implements storage.StallReporter.
+func (d *virtualDisk) StallTime() time.Duration {
+	if began := d.syncBeganAt.Load(); began != nil {
+		return time.Since(*began)
+	}
+	return 0
 }
 
 // delaySyncs makes every fsync take this time from now on.

@@ -123,6 +123,12 @@ var clusterFaults = slices.Concat(commonFaults(), []clusterFault{
 	}},
 	{"all addresses rotate", 0, func(c *virtualCluster, _ *virtualNode) { rotateAddresses(c.nodes...) }},
 	{"slow disk", 0, func(_ *virtualCluster, leader *virtualNode) { leader.disk.delaySyncs(100 * time.Millisecond) }},
+	{"very slow disks, and the leader dies", 0, func(c *virtualCluster, leader *virtualNode) {
+		for _, n := range c.nodes {
+			n.disk.delaySyncs(500 * time.Millisecond)
+		}
+		leader.crashProcess(true)
+	}},
 	{"slow links", 0, func(c *virtualCluster, leader *virtualNode) {
 		for _, o := range c.otherNodes(leader) {
 			c.network.SetCondition(leader.name, o.name, virtualnet.RouteCondition{ExtraDelay: 50 * time.Millisecond})
