@@ -59,6 +59,7 @@ type acquisition struct {
 	failures    int      // in a row
 	lastErr     error    // the last failure
 	lastErrAt   time.Duration
+	nodeErrs    nodeFailures
 
 	hasHintFailed bool // then the call uses only configured nodes
 }
@@ -174,6 +175,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		return nil, a.refuse(err)
 	default:
 		a.lastErr, a.lastErrAt = err, now
+		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
 	}
 	if a.refusal != nil && a.plan.isOver(now) {
@@ -211,7 +213,7 @@ func (a *acquisition) explain(reason error) error {
 	case a.refusal != nil:
 		return fmt.Errorf("%w: %w", reason, a.refusal)
 	case a.lastErr != nil && a.client.clock()-a.lastErrAt <= 2*callTimeout:
-		return fmt.Errorf("%w: %w", reason, a.lastErr)
+		return fmt.Errorf("%w: %w", reason, a.nodeErrs.explain(a.lastErr))
 	}
 	return reason // the last requests have waited in the queue
 }

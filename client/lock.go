@@ -39,6 +39,7 @@ type Lock struct {
 	hasLongTTL bool          // the lease was made with Client.Hold as its TTL, and must get a shorter one
 	isFailing  bool          // the last response to a keepalive had an error for this lease
 	renewalErr error         // of the last attempt to renew it
+	nodeErrs   nodeFailures  // since the last response to a keepalive
 	lostErr    error         // set when the lock is lost
 	leaseEnded bool          // there is nothing left to release
 }

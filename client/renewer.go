@@ -135,7 +135,7 @@ func (r *leaseRenewer) loseIfExpired(l *Lock, now time.Duration) {
 	}
 	reason := "it was not renewed in time"
 	if l.renewalErr != nil {
-		reason += ": " + l.renewalErr.Error()
+		reason += ": " + l.nodeErrs.explain(l.renewalErr).Error()
 	}
 	r.lose(l, true, reason)
 }
@@ -280,6 +280,7 @@ func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Dura
 	if err != nil {
 		for _, l := range batch {
 			l.renewalErr = err
+			l.nodeErrs.add(err)
 		}
 		lane.node = r.client.nodes.after(node)
 		r.backOff(lane, now, err)
@@ -287,7 +288,7 @@ func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Dura
 	}
 	var failed []*Lock
 	for i, l := range batch {
-		l.renewalErr = r.applyResult(l, now, sentAt, &answer.Results[i])
+		l.renewalErr, l.nodeErrs = r.applyResult(l, now, sentAt, &answer.Results[i]), nil
 		if l.isFailing = l.renewalErr != nil; l.isFailing {
 			failed = append(failed, l)
 		}

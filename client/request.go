@@ -207,7 +207,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		c.nodes.noteFailure(now, node, isUnusable)
 	}
-	return sentAt, fmt.Errorf("%s: %w", strings.TrimPrefix(node, "http://"), err)
+	return sentAt, &nodeError{node, err}
 }
 
 // publicPath returns a path without its query, and without the proof that belongs to the

@@ -11,8 +11,9 @@ import (
 	"net/url"
 	"os"
 	"os/user"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -87,8 +88,8 @@ func (o *lockOptions) check(names []string) error {
 	return nil
 }
 
-// newClient returns a client with these options, and a function that tells why its last
-// request failed. Unless there is an --owner, others see the user, the host and activity. It
+// newClient returns a client with these options, and a function that tells why its latest
+// requests failed. Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
 	c := o.nodes.newClient(report)
@@ -96,17 +97,25 @@ func (o *lockOptions) newClient(activity string, report func(string)) (*client.C
 	if c.Owner = o.owner; o.owner == "" {
 		c.Owner = userAndHost() + activity
 	}
-	var lastFailure atomic.Pointer[client.Call]
+	var mu sync.Mutex
+	var failures []client.Call // the latest of each node since the last success
 	c.ObserveCall = func(call client.Call) {
-		if call.Err != nil {
-			lastFailure.Store(&call)
+		mu.Lock()
+		defer mu.Unlock()
+		if call.Err == nil {
+			failures = nil
+			return
 		}
+		failures = append(slices.DeleteFunc(failures, func(f client.Call) bool { return f.Addr == call.Addr }), call)
 	}
 	return c, func() string {
-		if call := lastFailure.Load(); call != nil {
-			return fmt.Sprintf("%s: %v", call.Addr, call.Err)
+		mu.Lock()
+		defer mu.Unlock()
+		var texts []string
+		for _, call := range failures {
+			texts = append(texts, fmt.Sprintf("%s: %v", call.Addr, call.Err))
 		}
-		return "no node has renewed the lock"
+		return cmp.Or(strings.Join(texts, "; "), "no node has renewed the lock")
 	}
 }
 
