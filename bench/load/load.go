@@ -46,6 +46,14 @@ type Config struct {
 	// ServerPIDs are processes on this machine. The report has their CPU time and the
 	// bytes that they wrote.
 	ServerPIDs []int
+	// OnPhase, if set, is called when a phase of the run begins. Its duration is 0 if it is not known.
+	OnPhase func(name string, duration time.Duration)
+}
+
+func (c Config) beginPhase(name string, duration time.Duration) {
+	if c.OnPhase != nil {
+		c.OnPhase(name, duration)
+	}
 }
 
 // maxClients is the maximum of Config.ClientCount. Each client needs a connection.
@@ -141,11 +149,13 @@ func measureRun(ctx context.Context, c Config, id, target string) (*Report, erro
 		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs))
 		defer r.clients[i].connection.close()
 	}
+	c.beginPhase("preparing the clients", 0)
 	if err := r.forEachClient(ctx, (*benchClient).prepareWorkload); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
 	// The leases also expire by themselves, and an error here does not change the measured values.
 	defer r.forEachClient(ctx, (*benchClient).revokeLeases)
+	defer c.beginPhase("releasing the leases", 0)
 	return r.measure(ctx, c, target)
 }
 
@@ -188,9 +198,11 @@ func (r *benchRun) runPhases(ctx context.Context, c Config) (before, after resou
 	for _, client := range r.clients {
 		wg.Go(func() { client.runWorkload(ctx) })
 	}
+	c.beginPhase("warming up", c.Warmup)
 	if err := sleepWithContext(ctx, c.Warmup); err != nil {
 		return before, after, err
 	}
+	c.beginPhase("measuring", c.Duration)
 	if before, err = readUsage(c.ServerPIDs); err != nil {
 		return before, after, err
 	}

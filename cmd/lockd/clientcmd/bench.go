@@ -35,7 +35,10 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}
+		progress := cli.StartProgress(c.Stderr)
+		b.OnPhase = progress.ReportTimed
 		reports, err := load.Run(ctx, b)
+		progress.Close()
 		if err != nil {
 			return err
 		}

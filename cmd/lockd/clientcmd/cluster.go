@@ -64,7 +64,7 @@ func clusterCommand() *cobra.Command {
 		c.verb("leader GROUP NODE", "transfer a group's leadership to a node; the system group is 0",
 			cobra.ExactArgs(2), c.withGroup(c.transferLeadership)),
 		c.verb("moves", "list the namespace moves in progress", cli.NoArgs, c.showMoves),
-		c.verb("backup FILE", "save all locks and leases to an archive for lockd restore",
+		c.verb("backup FILE", "save all locks and leases to an archive for lockd restore; - is standard output",
 			cobra.ExactArgs(1), c.downloadBackup),
 		c.verb("changes [CHANGE]", "list queued, running and finished changes, or show one",
 			cobra.MaximumNArgs(1), c.showChanges),
