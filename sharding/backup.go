@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"lockd/consensus"
-	"lockd/lease"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -198,51 +197,4 @@ func (b *clusterBackup) writeArchive(w io.Writer) error {
 		}
 	}
 	return archive.Close()
-}
-
-// readBackup reads an archive and combines the states of all groups into one, whose
-// counter is above all earlier tokens.
-func readBackup(from io.ReaderAt, size int64, source counterSource) (m backupManifest, all *lease.State, err error) {
-	archive, err := zip.NewReader(from, size)
-	if err != nil {
-		return m, nil, fmt.Errorf("not a backup, or an incomplete one: %w", err)
-	}
-	if err := readEntry(archive, manifestName, func(r io.Reader) error { return json.NewDecoder(r).Decode(&m) }); err != nil {
-		return m, nil, err
-	}
-	if m.ArchiveFormat < backupFormat || m.ArchiveFormat > securedFormat {
-		return m, nil, fmt.Errorf("the backup has format %d, and this version of lockd reads formats from %d to %d", m.ArchiveFormat, backupFormat, securedFormat)
-	}
-	var groups []*lease.State
-	for _, g := range m.Groups {
-		if err := readEntry(archive, groupEntryName(g), func(r io.Reader) error {
-			state, err := lease.DecodeSnapshot(r)
-			groups = append(groups, state)
-			return err
-		}); err != nil {
-			return m, nil, err
-		}
-	}
-	counter, err := source.restoredCounter(greatestCounter(groups), m.TakenAt)
-	if err != nil {
-		return m, nil, err
-	}
-	all, err = lease.CombineBackups(groups, counter)
-	return m, all, err
-}
-
-// readEntry reads a file of the archive to its end, where zip verifies the checksum.
-func readEntry(archive *zip.Reader, name string, read func(io.Reader) error) error {
-	f, err := archive.Open(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := read(f); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	if _, err := io.Copy(io.Discard, f); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	return nil
 }

@@ -83,7 +83,8 @@ func testBackupUnderMultiLocks(t *testing.T) {
 		if err := write(&archive); err != nil {
 			t.Fatal(err)
 		}
-		m, all, err := readBackup(bytes.NewReader(archive.Bytes()), int64(archive.Len()), counterSource{now: time.Now()})
+		m, all, err := readBackup(context.Background(), bytes.NewReader(archive.Bytes()), int64(archive.Len()),
+			counterSource{now: time.Now()}, RestoreOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +206,8 @@ func restoreAndLook(t *testing.T, archive []byte, kept map[lease.ID][]*leasepb.L
 	if _, err := n.AccessPolicy(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	original, _, err := readBackup(bytes.NewReader(archive), int64(len(archive)), counterSource{now: time.Now()})
+	original, _, err := readBackup(context.Background(), bytes.NewReader(archive), int64(len(archive)),
+		counterSource{now: time.Now()}, RestoreOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

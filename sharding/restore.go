@@ -17,6 +17,7 @@ import (
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/internal/access"
+	"lockd/internal/pki"
 	"lockd/lease"
 	"lockd/sharding/datagroup"
 	"lockd/sharding/routing"
@@ -43,6 +44,14 @@ type RestoreSummary struct {
 	// AheadOfClockUntil is set if the new tokens are ahead of the clock. Until then, a restore without a LastToken
 	// may grant smaller ones.
 	AheadOfClockUntil time.Time
+	// LongestTTL is that of the leases in the backup or the logs, also of those that were not restored.
+	LongestTTL time.Duration
+	// IsSecured reports whether callers need a token.
+	IsSecured bool
+	// CACertificate is that of the new cluster's CA, as PEM, or nil if it has none.
+	CACertificate []byte
+	// KeepsClientTrust reports whether clients that trust the earlier cluster's CA accept the new one.
+	KeepsClientTrust bool
 }
 
 // RestoreOptions are the choices of an operator who restores a cluster.
@@ -60,6 +69,40 @@ type RestoreOptions struct {
 	// LastToken, if set, is the greatest token that any client has seen. New tokens are then far above it, whatever
 	// the clock shows. Without it, a restore fails if the clock is evidently wrong.
 	LastToken *uint64
+	// MaxBackupBytes, unless it is 0, refuses a backup that unpacks to more.
+	MaxBackupBytes int64
+	// Progress, if set, is notified of each step.
+	Progress RestoreProgress
+}
+
+// RestoreProgress receives the progress of a restore.
+type RestoreProgress interface {
+	// Report is called often. total is 0 if the amount of work in the step is unknown.
+	Report(step string, done, total int64)
+}
+
+type noProgress struct{}
+
+func (noProgress) Report(string, int64, int64) {}
+
+func (o RestoreOptions) progress() RestoreProgress {
+	if o.Progress == nil {
+		return noProgress{}
+	}
+	return o.Progress
+}
+
+// RestorePlan is a cluster that has been read and checked, but not yet written. A caller that creates its store only
+// when it has a plan leaves nothing behind if the source is refused.
+type RestorePlan struct {
+	manifest backupManifest
+	state    *lease.State
+	access   *shardpb.Access // nil if the cluster was open
+	// authority is the CA of the earlier cluster, or nil. Backups do not have it.
+	authority *pki.Authority
+	options   RestoreOptions
+	source    counterSource
+	summary   SurvivorsSummary
 }
 
 // restoringKey is the key under which a store records that a restore has not finished.
@@ -83,60 +126,120 @@ func Restore(ctx context.Context, store storage.Store, c systemgroup.Config, fro
 	if err := beginRestore(store); err != nil {
 		return got, err
 	}
-	source := counterSource{now: time.Now(), lastToken: o.LastToken}
-	m, all, err := readBackup(from, size, source)
+	plan, err := PlanRestore(ctx, from, size, o)
 	if err != nil {
 		return got, err
+	}
+	written, err := plan.Write(ctx, store, c)
+	return written.RestoreSummary, err
+}
+
+// PlanRestore is the part of Restore that needs no store.
+func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOptions) (*RestorePlan, error) {
+	source := counterSource{now: time.Now(), lastToken: o.LastToken}
+	m, all, err := readBackup(ctx, from, size, source, o)
+	if err != nil {
+		return nil, err
 	}
 	if o.GrantPause > 0 && !o.KeepBackupLeases {
 		all.FenceLeases()
 	}
-	got, err = createRestored(ctx, store, c, &m, all, o)
-	got.AheadOfClockUntil = source.aheadUntil(got.Counter)
-	return got, err
+	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
+	plan.summary.LongestTTL = longestTTL(all)
+	return plan, plan.decodeAccess()
 }
 
-// createRestored creates the cluster in a store that beginRestore has marked.
-func createRestored(ctx context.Context, store storage.Store, c systemgroup.Config, m *backupManifest, all *lease.State, o RestoreOptions) (got RestoreSummary, err error) {
+func (p *RestorePlan) decodeAccess() error {
+	if p.manifest.Access == nil {
+		return nil
+	}
+	p.access = &shardpb.Access{}
+	if err := proto.Unmarshal(p.manifest.Access, p.access); err != nil {
+		return fmt.Errorf("the tokens and rules of the backup: %w", err)
+	}
+	return nil
+}
+
+// Write creates the cluster in an empty store, as Restore describes. It uses up the plan. For a backup, only the
+// RestoreSummary of the result is set.
+func (p *RestorePlan) Write(
+	ctx context.Context, store storage.Store, c systemgroup.Config,
+) (got SurvivorsSummary, err error) {
+	if p.state == nil {
+		return got, errors.New("the plan was written before")
+	}
+	if err := beginRestore(store); err != nil {
+		return got, err
+	}
+	m, all, o := &p.manifest, p.state, p.options
+	p.state = nil
+	o.progress().Report(writingStep, 0, 0)
 	stats, ttl := all.Stats(), longestTTL(all)
 	// The bound of the backup includes the lock-delays.
 	c.Restored = &systemgroup.RestoredCluster{
 		GrantPause: o.GrantPause, LongestTTL: max(ttl, time.Duration(m.LongestTTLMillis)*time.Millisecond), Counter: all.Counter(),
 	}
-	got = RestoreSummary{
+	got = p.summary
+	got.RestoreSummary = RestoreSummary{
 		TakenAt: m.TakenAt, Leases: stats.Leases, Locks: stats.HeldLocks, GrantPause: o.GrantPause,
-		FencedLeases: countFencedLeases(all), Counter: all.Counter(),
+		FencedLeases: countFencedLeases(all), Counter: all.Counter(), LongestTTL: p.summary.LongestTTL,
+		AheadOfClockUntil: p.source.aheadUntil(all.Counter()),
 	}
 	if o.LeaseKeyGrace != 0 {
 		got.LeaseKeyGrace = max(o.LeaseKeyGrace, ttl)
 	}
 	restoreLeaseKeys(c.Restored, m, liveLeases(all), o.LeaseKeyGrace, ttl)
-	if m.Access != nil {
-		c.Restored.Access = &shardpb.Access{}
-		if err := proto.Unmarshal(m.Access, c.Restored.Access); err != nil {
-			return got, fmt.Errorf("the tokens and rules of the backup: %w", err)
-		}
-		got.Tokens = systemgroup.AccessPolicy(c.Restored.Access).Tokens
+	if err := p.restoreAccess(c, &got.RestoreSummary); err != nil {
+		return got, err
 	}
 	if _, c.InitialMembers, err = LoadMembership(store, c.InitialMembers, false); err != nil {
 		return got, err
 	}
-	if err := createGroups(ctx, store, c, all); err != nil {
+	if err := createGroups(ctx, store, c, all, o.progress()); err != nil {
 		return got, err
 	}
 	return got, store.SetNodeRecord(restoringKey, nil)
 }
 
+// restoreAccess sets the tokens, rules and CA of c.Restored.
+//
+// The old CA is never reused: the old nodes have certificates of it for the same raft ids that the new nodes get, and
+// their disks have its key. It only signs the new CA, so that clients need no new ca.pem.
+func (p *RestorePlan) restoreAccess(c systemgroup.Config, got *RestoreSummary) (err error) {
+	c.Restored.Access = p.access
+	got.Tokens, got.IsSecured = systemgroup.AccessPolicy(p.access).Tokens, p.access.GetSecured()
+	if !got.IsSecured || c.OwnCertificates {
+		return nil
+	}
+	var authority *pki.Authority
+	if p.authority != nil {
+		authority, err = p.authority.NewSuccessor()
+	} else {
+		authority, err = pki.NewAuthority(nil)
+	}
+	if err != nil {
+		return fmt.Errorf("create the CA: %w", err)
+	}
+	got.CACertificate, got.KeepsClientTrust = pki.EncodeCertificates(authority.Certificate), p.authority != nil
+	c.Restored.Authority, err = systemgroup.EncodeAuthority(authority)
+	return err
+}
+
+const writingStep = "writing the data directory"
+
 // createGroups stores the first states of all groups. The system group's is that after its first
 // entry.
-func createGroups(ctx context.Context, store storage.Store, c systemgroup.Config, all *lease.State) error {
+func createGroups(
+	ctx context.Context, store storage.Store, c systemgroup.Config, all *lease.State, progress RestoreProgress,
+) error {
 	core := offlineCore(c)
 	system := core.NewSystemMachine()
 	system.StartLeading(0, 1)
 	bootstrap, _ := system.CollectProposals(0, 0)
 	system.Apply(0, consensus.Entry{Index: 1, Data: bootstrap[0].Data})
 	voters, ring := core.FirstSystemVoters(), core.LearnedTopology().Ring
-	for _, id := range ring.Groups() {
+	for i, id := range ring.Groups() {
+		progress.Report(writingStep, int64(i), int64(c.GroupCount))
 		group, err := all.SplitOff(ring.GroupRanges(id))
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
@@ -214,6 +317,9 @@ type SurvivorsOptions struct {
 	// KeepLeases: the leases are restored even if the logs may lack their last entries. The holder
 	// of a lease that lacks its last locks does not notice.
 	KeepLeases bool
+	// FenceLeases treats the leases like those of a backup with a GrantPause. It is for directories that may be
+	// copies: if they are all equally old, nothing in them shows that they lack entries (R26).
+	FenceLeases bool
 }
 
 // RestoreFromDataDirs is Restore from the data directories of a cluster's surviving nodes.
@@ -221,28 +327,45 @@ func RestoreFromDataDirs(ctx context.Context, store storage.Store, c systemgroup
 	if err := beginRestore(store); err != nil {
 		return got, err
 	}
-	source := counterSource{now: time.Now(), lastToken: o.LastToken}
-	cluster, err := readSurvivors(from, source)
+	plan, err := PlanRestoreFromDataDirs(from, o)
 	if err != nil {
 		return got, err
 	}
-	got = cluster.summary
+	return plan.Write(ctx, store, c)
+}
+
+// PlanRestoreFromDataDirs is the part of RestoreFromDataDirs that needs no store.
+func PlanRestoreFromDataDirs(from []DataDir, o SurvivorsOptions) (*RestorePlan, error) {
+	source := counterSource{now: time.Now(), lastToken: o.LastToken}
+	o.progress().Report("reading the data directories", 0, 0)
+	cluster, err := readSurvivors(from, source)
+	if err != nil {
+		return nil, err
+	}
+	got := cluster.summary
+	got.LongestTTL = longestTTL(cluster.state)
 	if o.GrantPause == 0 {
 		o.GrantPause = got.GrantPause
 	}
 	if cluster.mayLackEntries && !o.KeepLeases {
 		cluster.state, got.AreLeasesEnded = cluster.state.WithoutLeases(), true
 	}
-	got.RestoreSummary, err = createRestored(ctx, store, c, &cluster.manifest, cluster.state, o.RestoreOptions)
-	got.AheadOfClockUntil = source.aheadUntil(got.Counter)
-	return got, err
+	if o.FenceLeases {
+		cluster.state.FenceLeases()
+	}
+	plan := &RestorePlan{
+		manifest: cluster.manifest, state: cluster.state, authority: cluster.authority,
+		options: o.RestoreOptions, source: source, summary: got,
+	}
+	return plan, plan.decodeAccess()
 }
 
 // survivingCluster is what data directories have of a cluster.
 type survivingCluster struct {
-	manifest backupManifest
-	state    *lease.State
-	summary  SurvivorsSummary
+	manifest  backupManifest
+	state     *lease.State
+	summary   SurvivorsSummary
+	authority *pki.Authority // the newest, or nil
 	// mayLackEntries: the directories of too many nodes are missing or incomplete, or a group was lost
 	// before, so that the logs may lack entries which were acknowledged.
 	mayLackEntries bool
@@ -302,6 +425,9 @@ func readSurvivors(from []DataDir, source counterSource) (*survivingCluster, err
 	c.manifest.LongestTTLMillis = system.LongestTTL.Milliseconds()
 	if system.Access != nil {
 		c.manifest.Access = shardpb.MustMarshal(system.Access)
+	}
+	if len(system.Authorities) > 0 {
+		c.authority = system.Authorities[0]
 	}
 	if err := c.combineGroups(system, newest, source); err != nil {
 		return nil, err

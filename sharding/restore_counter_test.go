@@ -219,7 +219,8 @@ func (h *tokenHistory) restore(backup []byte) {
 		h.restoreDirectory(h.directories[len(h.directories)-1]) // a chain gets furthest ahead
 		return
 	}
-	_, all, err := readBackup(bytes.NewReader(backup), int64(len(backup)), counterSource{now: h.now})
+	_, all, err := readBackup(h.t.Context(), bytes.NewReader(backup), int64(len(backup)),
+		counterSource{now: h.now}, RestoreOptions{})
 	h.serve(orFail(all, err)(h.t))
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,7 @@ const (
 // other nodes can join.
 func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	r := &restoreOptions{config: defaultConfig()}
-	f.StringVar(&r.backupPath, fromFlag, "", "backup `file` written by lockd cluster backup")
+	f.StringVar(&r.backupPath, fromFlag, "", "backup `file` written by lockd cluster backup, or - for standard input")
 	f.StringSliceVar(&r.dataDirs, fromDataDirFlag, nil,
 		"instead of a backup, the data `directory` of a node that survived the loss of a majority; repeat for "+
 			"each survivor")
@@ -51,6 +52,9 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&r.KeepLeases, "keep-leases", false,
 		"keep leases renewable after --from with --closed-for, or if a --from-data-dir may lack the latest "+
 			"entries; holders then do not notice that their latest locks are gone")
+	f.BoolVar(&r.FenceLeases, "fence-leases", false,
+		"refuse renewals and acquires of the restored leases, as --from does with --closed-for; needed if the "+
+			"--from-data-dir directories are copies or volume snapshots")
 	bindGraceFlag(f, &r.LeaseKeyGrace)
 	f.Func(lastTokenFlag,
 		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+
@@ -84,39 +88,49 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	defer logs.Close()
 	logger = logger.Level(max(logger.GetLevel(), zerolog.WarnLevel))
 	r.config.logIgnoredVariables(logger)
-	restore := r.restoreBackup
-	if len(r.dataDirs) > 0 {
-		restore = r.restoreDataDirs
-	}
-	restored, err := restore(ctx, stdout, logger)
+	progress := cli.StartProgress(stderr)
+	restored, err := r.restore(ctx, progress, logger)
+	progress.Close()
 	if err != nil {
 		return err
 	}
-	if restored.GrantPause > 0 {
-		fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
-			restored.GrantPause)
+	if len(r.dataDirs) > 0 {
+		fmt.Fprintf(stdout, "%s has what the logs of the cluster have: %d leases with %d locks.\n",
+			r.config.DataDir, restored.Leases, restored.Locks)
+		printDecisions(stdout, &restored)
 	} else {
-		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, restore again with --closed-for and their TTL.")
+		fmt.Fprintf(stdout, "%s has the cluster as it was at %s: %d leases with %d locks.\n",
+			r.config.DataDir, restored.TakenAt.Format(time.RFC3339), restored.Leases, restored.Locks)
 	}
-	r.printLeaseRules(stdout, restored)
-	printTokenRules(stdout, restored)
-	for _, t := range restored.Tokens {
-		fmt.Fprintf(stdout, "The token %s of %s is valid again, also if it was revoked since. Revoke it with: lockd access revoke %s\n", t.ID, t.Name, t.ID)
+	printGrantPause(stdout, restored.RestoreSummary)
+	r.printLeaseRules(stdout, restored.RestoreSummary)
+	printTokenRules(stdout, restored.RestoreSummary)
+	printLeaseKeyRules(stdout, restored.RestoreSummary)
+	err = r.reportAccess(stdout, restored.RestoreSummary)
+	r.printNextSteps(stdout, restored.RestoreSummary)
+	return err
+}
+
+func printGrantPause(stdout io.Writer, restored sharding.RestoreSummary) {
+	if restored.GrantPause == 0 {
+		fmt.Fprintln(stdout, "Locks that were granted after the backup are free. If their holders may still work, "+
+			"restore again with --closed-for and their TTL.")
+		return
 	}
-	printLeaseKeyRules(stdout, restored)
-	secure := ""
-	if len(restored.Tokens) > 0 {
-		secure = "--secure "
+	fmt.Fprintf(stdout, "No lock is granted for the first %v, because the last ones may be missing.\n",
+		restored.GrantPause)
+	if restored.GrantPause < restored.LongestTTL {
+		fmt.Fprintf(stdout, "Warning: --closed-for %v is shorter than the longest TTL in the data, %v. A client may "+
+			"still be using a missing lock when another one gets it. Unless the old cluster has been down for %v, "+
+			"restore again with --closed-for %[2]v.\n",
+			restored.GrantPause, restored.LongestTTL, restored.LongestTTL-restored.GrantPause)
 	}
-	fmt.Fprintf(stdout, "Leases begin with their full TTL when it is served: lockd serve "+secure+"--name %s --data-dir %s --listen %s --peer-listen %s\n", r.config.Name, r.config.DataDir, r.config.Addrs.Listen, r.config.Addrs.PeerListen)
-	fmt.Fprintln(stdout, "Other nodes join it, with empty directories: lockd help serve, --join")
-	return nil
 }
 
 // printLeaseRules says what clients can do with the restored leases, and what that risks.
 func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.RestoreSummary) {
 	if restored.FencedLeases > 0 {
-		fmt.Fprintf(stdout, "%d leases from a backup can neither be renewed nor acquire: their clients need new ones. "+
+		fmt.Fprintf(stdout, "%d restored leases can neither be renewed nor acquire: their clients need new ones. "+
 			"Their locks stay taken until they are released or their TTL runs out.\n", restored.FencedLeases)
 	}
 	renewable := restored.Leases - restored.FencedLeases
@@ -124,7 +138,8 @@ func (r *restoreOptions) printLeaseRules(stdout io.Writer, restored sharding.Res
 		return
 	}
 	if len(r.dataDirs) > 0 {
-		fmt.Fprintf(stdout, "%d leases can be renewed and released.\n", renewable)
+		fmt.Fprintf(stdout, "%d leases can be renewed and released. If the directories are copies or volume "+
+			"snapshots, that can give a lock a second holder: restore again with --fence-leases.\n", renewable)
 		return
 	}
 	fmt.Fprintf(stdout, "Warning: %d leases stay renewable. A client that took a lock after the backup is not told "+
@@ -152,57 +167,72 @@ func (r *restoreOptions) checkSource() error {
 		return fmt.Errorf("name either a backup with --%s, or data directories with --%s", fromFlag, fromDataDirFlag)
 	case r.GrantPause != 0 && r.GrantPause < time.Second:
 		return errors.New("--closed-for: must be at least a second")
+	case r.FenceLeases && r.KeepLeases:
+		return errors.New("--fence-leases and --keep-leases exclude each other")
+	case r.FenceLeases && r.backupPath != "" && r.GrantPause == 0:
+		return errors.New("--fence-leases with --from needs --closed-for, the longest TTL that clients use")
 	case len(r.config.Cluster.Nodes) > 1 || len(r.config.Cluster.JoinAddrs) > 0:
 		return errors.New("a restore makes a cluster of this node alone: leave out cluster and join, here and when it is served; the other nodes join it, with empty directories")
 	}
 	return nil
 }
 
-func (r *restoreOptions) restoreBackup(ctx context.Context, stdout io.Writer, logger zerolog.Logger) (restored sharding.RestoreSummary, err error) {
-	backup, err := os.Open(r.backupPath)
-	if err != nil {
+// restore reads the whole source before it creates the data directory, so that a refusal leaves nothing behind.
+func (r *restoreOptions) restore(
+	ctx context.Context, progress *cli.Progress, logger zerolog.Logger,
+) (sharding.SurvivorsSummary, error) {
+	r.Progress, r.MaxBackupBytes, r.KeepBackupLeases = progress, maxBackupBytes(), r.KeepLeases
+	var restored sharding.SurvivorsSummary // after a failure of the store, Write may still set it
+	var plan *sharding.RestorePlan
+	var err error
+	if len(r.dataDirs) > 0 {
+		plan, err = r.planFromDataDirs(logger)
+	} else {
+		plan, err = r.planFromBackup(ctx, progress)
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return restored, err
+	}
+	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
+		restored, err = plan.Write(ctx, store, c)
+		return err
+	})
+	if err != nil {
+		return sharding.SurvivorsSummary{}, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)
+	}
+	return restored, nil
+}
+
+func (r *restoreOptions) planFromBackup(ctx context.Context, progress *cli.Progress) (*sharding.RestorePlan, error) {
+	backup, err := r.openBackup(ctx, progress)
+	if err != nil {
+		return nil, err
 	}
 	defer backup.Close()
 	info, err := backup.Stat()
 	if err != nil {
-		return restored, err
+		return nil, err
 	}
-	r.KeepBackupLeases = r.KeepLeases
-	err = r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
-		restored, err = sharding.Restore(ctx, store, c, backup, info.Size(), r.RestoreOptions)
-		return err
-	})
+	plan, err := sharding.PlanRestore(ctx, backup, info.Size(), r.RestoreOptions)
 	if err != nil {
-		return sharding.RestoreSummary{}, fmt.Errorf("%s into %s: %w", r.backupPath, r.config.DataDir, err)
+		return nil, fmt.Errorf("%s: %w", r.backupName(), err)
 	}
-	fmt.Fprintf(stdout, "%s has the cluster as it was at %s: %d leases with %d locks.\n", r.config.DataDir, restored.TakenAt.Format(time.RFC3339), restored.Leases, restored.Locks)
-	return restored, nil
+	return plan, nil
 }
 
-// restoreDataDirs restores a cluster without a majority from the data directories of its nodes. It
-// prints the decisions and the losses.
-func (r *restoreOptions) restoreDataDirs(ctx context.Context, stdout io.Writer, logger zerolog.Logger) (sharding.RestoreSummary, error) {
-	var survivors sharding.SurvivorsSummary
+func (r *restoreOptions) planFromDataDirs(logger zerolog.Logger) (*sharding.RestorePlan, error) {
 	var from []sharding.DataDir
 	for _, path := range r.dataDirs {
-		store, err := storage.OpenReadOnly(storage.PebbleConfig{FS: vfs.Default, Dir: path, NewestFormat: lease.Format, Logger: logger})
+		store, err := storage.OpenReadOnly(storage.PebbleConfig{
+			FS: vfs.Default, Dir: path, NewestFormat: lease.Format, Logger: logger,
+		})
 		if err != nil {
-			return survivors.RestoreSummary, err
+			return nil, err
 		}
 		defer store.Close() // it was only read
 		from = append(from, sharding.DataDir{Path: path, Store: store})
 	}
-	err := r.withStore(logger, func(store storage.Store, c systemgroup.Config) (err error) {
-		survivors, err = sharding.RestoreFromDataDirs(ctx, store, c, from, r.SurvivorsOptions)
-		return err
-	})
-	if err != nil {
-		return sharding.RestoreSummary{}, fmt.Errorf("restore into %s: %w", r.config.DataDir, err)
-	}
-	fmt.Fprintf(stdout, "%s has what the logs of the cluster have: %d leases with %d locks.\n", r.config.DataDir, survivors.Leases, survivors.Locks)
-	printDecisions(stdout, &survivors)
-	return survivors.RestoreSummary, nil
+	return sharding.PlanRestoreFromDataDirs(from, r.SurvivorsOptions)
 }
 
 func printDecisions(stdout io.Writer, s *sharding.SurvivorsSummary) {

@@ -135,6 +135,41 @@ func TestRestoreFencesLeases(t *testing.T) {
 	}
 }
 
+// R26: a copy of a whole cluster looks complete, but lacks the locks that its leases acquired later.
+func TestRestoreFencesTheLeasesOfCopies(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := func(name string) string { return filepath.Join(dir, name) }
+	node := start(t, io.Discard, "--data-dir", path("old"))
+	_, grant := node.acquire(t, `{"ttl":"5m"}`)
+	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url)
+	node.stop()
+	fromCopy, fromBackup := "--from-data-dir="+path("old"), "--from="+path("old.zip")
+
+	requireTexts(t, mustRun(t, "restore", fromCopy, "--data-dir", path("kept")), "restore again with --fence-leases")
+	out := mustRun(t, "restore", fromCopy, "--data-dir", path("fenced"), "--fence-leases", "--closed-for=1s")
+	requireTexts(t, out, "1 restored leases can neither be renewed nor acquire")
+	node = start(t, io.Discard, "--data-dir", path("fenced"))
+	checkRestoredLease(t, node, grant["lease"].(string), true)
+	node.stop()
+
+	for _, flags := range [][]string{{fromCopy, "--keep-leases"}, {fromBackup}} {
+		args := []string{"restore", "--fence-leases", "--data-dir", path("refused")}
+		status, _, stderr := lockd(t, append(args, flags...)...)
+		if status != cli.ExitUsage || !strings.Contains(stderr, "--fence-leases") {
+			t.Errorf("%v: %d, %s", flags, status, stderr)
+		}
+	}
+	for _, from := range []string{fromCopy, fromBackup} {
+		for closedFor, wantsWarning := range map[string]bool{"3s": true, "5m": false} {
+			out := mustRun(t, "restore", from, "--data-dir", t.TempDir(), "--closed-for", closedFor)
+			if strings.Contains(out, "shorter than the longest TTL in the data, 5m0s") != wantsWarning {
+				t.Errorf("%s, closed for %s: %s", from, closedFor, out)
+			}
+		}
+	}
+}
+
 // checkRestoredLease uses a restored lease that holds jobs/nightly in all ways that prove it alive.
 func checkRestoredLease(t *testing.T, node *served, secret string, isFenced bool) {
 	t.Helper()

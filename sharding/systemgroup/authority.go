@@ -26,6 +26,11 @@ func NewAuthority(replaced *pki.Authority) (*shardpb.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+	return EncodeAuthority(a)
+}
+
+// EncodeAuthority converts an authority for the log.
+func EncodeAuthority(a *pki.Authority) (*shardpb.Authority, error) {
 	encoded, err := a.Encode()
 	hash := pki.HashKey(a.Certificate)
 	return &shardpb.Authority{KeyHash: hash[:], Encoded: encoded}, err

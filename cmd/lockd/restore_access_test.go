@@ -1,0 +1,89 @@
+package main
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/proc"
+)
+
+// mustRun returns the output of a command that must succeed.
+func mustRun(t *testing.T, args ...string) string {
+	t.Helper()
+	status, stdout, stderr := lockd(t, args...)
+	if status != cli.ExitOK {
+		t.Fatalf("%v: %d, %s%s", args, status, stdout, stderr)
+	}
+	return stdout
+}
+
+func requireTexts(t *testing.T, output string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(output, text) {
+			t.Errorf("%q is not in\n%s", text, output)
+		}
+	}
+}
+
+func TestRestoreOfASecuredCluster(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	path := func(names ...string) string { return filepath.Join(append([]string{dir}, names...)...) }
+	node := start(t, io.Discard, "--data-dir", path("old"), "--secure")
+	oldCA, token := path("old", datadir.Authorities), path("old", datadir.AdminToken)
+	ask := func(ca string, args ...string) (int, string) {
+		status, _, stderr := lockd(t, append(args, "--addr", node.url, "--cacert", ca, "--token-file", token)...)
+		return status, stderr
+	}
+	if status, stderr := ask(oldCA, "cluster", "backup", path("old.zip")); status != cli.ExitOK {
+		t.Fatal(stderr)
+	}
+	node.stop()
+
+	for _, c := range []struct {
+		name, from, says string
+		keepsTrust       bool
+	}{
+		{"backup", "--from=" + path("old.zip"), "Clients cannot connect until you give them", false},
+		{"survivor", "--from-data-dir=" + path("old"), "Clients can keep their ca.pem", true},
+		{"twice", "--from-data-dir=" + path("survivor"), "Clients can keep their ca.pem", true},
+	} {
+		newCA := path(c.name, datadir.Authorities)
+		requireTexts(t, mustRun(t, "restore", c.from, "--data-dir", path(c.name), "--groups=1"),
+			c.says, newCA, "lockd access recover --data-dir "+path(c.name), "lockd serve --secure")
+		copied := path(c.name + ".pem") // before the node can rewrite it
+		if err := os.Rename(newCA, copied); err != nil {
+			t.Fatal(err)
+		}
+		node = start(t, io.Discard, "--data-dir", path(c.name), "--secure")
+		if status, stderr := ask(copied, "cluster", "status"); status != cli.ExitOK {
+			t.Errorf("%s, with the new CA: %s", c.name, stderr)
+		}
+		if status, stderr := ask(oldCA, "cluster", "status"); (status == cli.ExitOK) != c.keepsTrust {
+			t.Errorf("%s, with the old CA: %d, %s", c.name, status, stderr)
+		}
+		node.stop()
+	}
+
+	logs, err := os.Create(path("log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer logs.Close()
+	node = start(t, logs, "--data-dir", path("backup"))
+	defer node.stop()
+	if got := node.statusAs(t, "", "GET", "/v1/cluster"); got != http.StatusUnauthorized {
+		t.Errorf("without --secure and a token: %d", got)
+	}
+	proc.Eventually(t, proc.Patience, "a warning of plain HTTP", func() bool {
+		text, err := os.ReadFile(logs.Name())
+		return err == nil && strings.Contains(string(text), "restart it with --secure")
+	})
+}
