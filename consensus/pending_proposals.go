@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// abandonedProposalTimeout is how long an abandoned proposal may wait for its outcome.
+// abandonedProposalTimeout is how long an abandoned proposal may wait for its outcome. It does not
+// grow with the election timeout: the sender must still have time to retry before it has to respond (R27).
 const abandonedProposalTimeout = 1500 * time.Millisecond
 
 // pendingProposal is a proposal that was appended and is not applied yet.

@@ -91,7 +91,9 @@ func (s *search) known(st consensus.ReplicaStatus) Target {
 
 func (s *search) limit(now time.Duration) time.Duration {
 	s.begin(now)
-	return min(max(s.since+s.requests.ScaleTimeout(LeaderTimeout), s.patience), s.latest)
+	// Even a request with a long wait fails soon at a node that is cut off, so that its client can try another one.
+	timeout := min(s.requests.ScaleTimeout(LeaderTimeout), AnswerTimeout)
+	return min(max(s.since+timeout, s.patience), s.latest)
 }
 
 func (s *search) begin(now time.Duration) {
