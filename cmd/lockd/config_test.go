@@ -112,7 +112,9 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		HeartbeatInterval: 20 * time.Millisecond,
 		ElectionTimeout:   2 * time.Second,
 		SnapshotBytes:     3 << 20,
-		Quotas:            QuotaConfig{GroupBytes: 5 << 20, NodeBytes: 9 << 20, CallerLeases: 11, CallerWaits: 12, CallerRate: 13},
+		Quotas: QuotaConfig{
+			GroupBytes: 5 << 20, NodeBytes: 9 << 20, CallerLeases: 11, CallerWaits: 12, CallerRate: 13,
+		},
 		Secure:            true,
 		Insecure:          true,
 		TLS:               TLSConfig{PeerCert: "/c", PeerKey: "/k", PeerCA: "/a", PeerNames: []string{"spiffe://a/*", "*.b"}, Cert: "cert.pem", Key: "key.pem", ClientCA: "ca.pem"},

@@ -79,10 +79,11 @@ func restartWithoutTheSystemGroup(t *testing.T, powerLoss bool) {
 	must(first.ChangeAccess(t.Context(), access.Change{NewToken: valid}))
 	must(first.ChangeAccess(t.Context(), access.Change{EndedToken: revoked.ID}))
 	acquire := func(n *virtualNode, lock string) (*leasepb.Result, error) {
-		return n.service().ExecuteCommand(t.Context(), &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
+		op := &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
 			OneShot: &leasepb.NewLease{TtlMs: 60_000},
 			Locks:   []*leasepb.LockRequest{{Namespace: "jobs", Lock: lock, Permits: 1}},
-		}}})
+		}}
+		return n.service().ExecuteCommand(t.Context(), &leasepb.Command{Op: op})
 	}
 	held, err := acquire(survivors[0], "held")
 	must(held, err)
@@ -103,7 +104,8 @@ func restartWithoutTheSystemGroup(t *testing.T, powerLoss bool) {
 		if _, ok := policy.CallerWithToken(validText, time.Now()); !ok {
 			t.Errorf("%s refuses the valid token", n.name)
 		}
-		if now := n.service().Topology(); now.SystemLogIndex < before.SystemLogIndex || now.LeaseKeys.Newest.Number != 1 {
+		now := n.service().Topology()
+		if now.SystemLogIndex < before.SystemLogIndex || now.LeaseKeys.Newest.Number != 1 {
 			t.Errorf("%s has the topology %d with the lease key %d, and had %d with the key 1",
 				n.name, now.SystemLogIndex, now.LeaseKeys.Newest.Number, before.SystemLogIndex)
 		}
@@ -177,7 +179,8 @@ func TestGroupWithoutALeaderCostsNoOtherLease(t *testing.T) {
 				}
 				for i := range 15 {
 					n := alive[i%len(alive)]
-					if codes := user.renewBatch(n, ttl/6, leases...); len(codes) != 2 || codes[0] == "" || codes[1] != "" {
+					codes := user.renewBatch(n, ttl/6, leases...)
+					if len(codes) != 2 || codes[0] == "" || codes[1] != "" {
 						t.Errorf("keepalive %d at %s: %q, want an error only for the first lease", i, n.name, codes)
 					}
 					time.Sleep(ttl / 5)
