@@ -158,7 +158,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, errSeveralFounders
 	}
 	systemGroup, dataGroups, hello := cfg.Cluster, cfg.DataGroups, cfg.Hello
-	systemGroup.InitialMembers, systemGroup.BalanceAfter, systemGroup.OwnCertificates = members, balanceAfter, certificates.ProveNames()
+	systemGroup.InitialMembers, systemGroup.OwnCertificates = members, certificates.ProveNames()
+	systemGroup.BalanceAfter = systemgroup.DefaultBalanceAfter
 	dataGroups.ElectionTimeout = cfg.ElectionTimeout
 	hello.ClusterID, hello.NewestFormat, hello.OldestFormat = cluster, lease.Format, max(lease.OldestFormat, data.FormatNumber)
 	boot, began := newRandomNumber(rand.Reader), time.Now()
@@ -224,10 +225,6 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func afterFunc(d time.Duration, f func()) routing.Timer { return time.AfterFunc(d, f) }
-
-// balanceAfter is how long the cluster must have been calm before leaders are balanced: each
-// transfer costs a moment of service.
-const balanceAfter = 2 * time.Minute
 
 // errSeveralFounders: the first node makes the authority for the certificates of the others.
 var errSeveralFounders = misconfig.Errorf("a new secured cluster begins with one node, and the others join it with invitations: start this one without --cluster, or give all nodes certificates of your own with --peer-cert")

@@ -2944,6 +2944,7 @@ type SystemCommand struct {
 	//	*SystemCommand_ForgetLeaseKey
 	//	*SystemCommand_ShortenGrantPause
 	//	*SystemCommand_RaiseLongestTtl
+	//	*SystemCommand_PinLeader
 	Op             isSystemCommand_Op `protobuf_oneof:"op"`
 	AtUnixMs       int64              `protobuf:"varint,20,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`                // the sender's wall clock; no decision about locks depends on it
 	Format         uint64             `protobuf:"varint,21,opt,name=format,proto3" json:"format,omitempty"`                                      // as in lockd.lease.v1.Command
@@ -3142,6 +3143,15 @@ func (x *SystemCommand) GetRaiseLongestTtl() *RaiseLongestTTL {
 	return nil
 }
 
+func (x *SystemCommand) GetPinLeader() *PinLeader {
+	if x != nil {
+		if x, ok := x.Op.(*SystemCommand_PinLeader); ok {
+			return x.PinLeader
+		}
+	}
+	return nil
+}
+
 func (x *SystemCommand) GetAtUnixMs() int64 {
 	if x != nil {
 		return x.AtUnixMs
@@ -3235,6 +3245,10 @@ type SystemCommand_RaiseLongestTtl struct {
 	RaiseLongestTtl *RaiseLongestTTL `protobuf:"bytes,31,opt,name=raise_longest_ttl,json=raiseLongestTtl,proto3,oneof"` // since format 3
 }
 
+type SystemCommand_PinLeader struct {
+	PinLeader *PinLeader `protobuf:"bytes,32,opt,name=pin_leader,json=pinLeader,proto3,oneof"` // since format 6
+}
+
 func (*SystemCommand_Bootstrap) isSystemCommand_Op() {}
 
 func (*SystemCommand_RegisterNode) isSystemCommand_Op() {}
@@ -3268,6 +3282,8 @@ func (*SystemCommand_ForgetLeaseKey) isSystemCommand_Op() {}
 func (*SystemCommand_ShortenGrantPause) isSystemCommand_Op() {}
 
 func (*SystemCommand_RaiseLongestTtl) isSystemCommand_Op() {}
+
+func (*SystemCommand_PinLeader) isSystemCommand_Op() {}
 
 // SystemKey makes a command take effect once.
 type SystemKey struct {
@@ -4818,6 +4834,112 @@ func (x *PlaceReplica) GetRemoved() bool {
 	return false
 }
 
+// PinLeader keeps the controller from transferring a group's leadership for the balance of leaders, because an
+// operator has chosen the leader.
+type PinLeader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Expired       uint64                 `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"` // if set, the pin with this number ends instead
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PinLeader) Reset() {
+	*x = PinLeader{}
+	mi := &file_shard_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PinLeader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PinLeader) ProtoMessage() {}
+
+func (x *PinLeader) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
+func (*PinLeader) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *PinLeader) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *PinLeader) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
+type LeaderPin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // index of its PinLeader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaderPin) Reset() {
+	*x = LeaderPin{}
+	mi := &file_shard_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaderPin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaderPin) ProtoMessage() {}
+
+func (x *LeaderPin) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
+func (*LeaderPin) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *LeaderPin) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *LeaderPin) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 // RetireNode tells a node without replicas to stop. With forget, it deletes the node.
 type RetireNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4829,7 +4951,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4841,7 +4963,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4854,7 +4976,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -4881,7 +5003,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4893,7 +5015,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4906,7 +5028,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -4953,7 +5075,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4965,7 +5087,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4978,7 +5100,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Change) GetId() uint64 {
@@ -5159,7 +5281,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5171,7 +5293,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5184,7 +5306,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -5207,7 +5329,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5341,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5354,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -5273,7 +5395,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5407,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5420,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -5319,7 +5441,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5331,7 +5453,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5344,7 +5466,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5371,7 +5493,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5383,7 +5505,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5396,7 +5518,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5424,7 +5546,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5436,7 +5558,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5449,7 +5571,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5524,7 +5646,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5536,7 +5658,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5549,7 +5671,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5574,7 +5696,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5586,7 +5708,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5599,7 +5721,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5648,7 +5770,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5660,7 +5782,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5673,7 +5795,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -5718,13 +5840,14 @@ type SystemState struct {
 	LongestTtlMs       int64                  `protobuf:"varint,31,opt,name=longest_ttl_ms,json=longestTtlMs,proto3" json:"longest_ttl_ms,omitempty"` // no lease has ever had a longer TTL, if counted_all_ttls is set
 	CountedAllTtls     bool                   `protobuf:"varint,32,opt,name=counted_all_ttls,json=countedAllTtls,proto3" json:"counted_all_ttls,omitempty"`
 	IdempotencyRecords []*IdempotencyRecord   `protobuf:"bytes,23,rep,name=idempotency_records,json=idempotencyRecords,proto3" json:"idempotency_records,omitempty"` // since format 6; not in backups
+	LeaderPins         []*LeaderPin           `protobuf:"bytes,33,rep,name=leader_pins,json=leaderPins,proto3" json:"leader_pins,omitempty"`                         // since format 6; at most one for each group
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5736,7 +5859,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5749,7 +5872,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -5927,6 +6050,13 @@ func (x *SystemState) GetIdempotencyRecords() []*IdempotencyRecord {
 	return nil
 }
 
+func (x *SystemState) GetLeaderPins() []*LeaderPin {
+	if x != nil {
+		return x.LeaderPins
+	}
+	return nil
+}
+
 // SystemApplied is the result of an entry of the system group.
 type SystemApplied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5942,7 +6072,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6084,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6097,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -6021,7 +6151,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6033,7 +6163,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6046,7 +6176,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 type Changes struct {
@@ -6062,7 +6192,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6074,7 +6204,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6087,7 +6217,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -6137,7 +6267,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6149,7 +6279,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6162,7 +6292,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -6199,7 +6329,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6211,7 +6341,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6224,7 +6354,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -6276,7 +6406,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6288,7 +6418,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6301,7 +6431,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6350,7 +6480,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6362,7 +6492,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6375,7 +6505,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 type ChangeMember struct {
@@ -6392,7 +6522,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6404,7 +6534,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6417,7 +6547,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6480,7 +6610,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6622,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +6635,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6574,7 +6704,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6586,7 +6716,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6599,7 +6729,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6621,7 +6751,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6633,7 +6763,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6646,7 +6776,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -6674,7 +6804,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6686,7 +6816,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6829,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -6734,7 +6864,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +6876,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +6889,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -6788,7 +6918,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6800,7 +6930,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6813,7 +6943,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -6859,7 +6989,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6871,7 +7001,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6884,7 +7014,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -6925,7 +7055,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6937,7 +7067,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6950,7 +7080,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -6978,7 +7108,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6990,7 +7120,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7003,7 +7133,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -7194,7 +7324,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x04 \x01(\tR\x04lock\"\xba\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\"\xf9\n" +
 	"\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
@@ -7217,7 +7347,9 @@ const file_shard_proto_rawDesc = "" +
 	"\x10rotate_lease_key\x18\x0e \x01(\v2!.lockd.sharding.v1.RotateLeaseKeyH\x00R\x0erotateLeaseKey\x12M\n" +
 	"\x10forget_lease_key\x18\x0f \x01(\v2!.lockd.sharding.v1.ForgetLeaseKeyH\x00R\x0eforgetLeaseKey\x12V\n" +
 	"\x13shorten_grant_pause\x18\x1e \x01(\v2$.lockd.sharding.v1.ShortenGrantPauseH\x00R\x11shortenGrantPause\x12P\n" +
-	"\x11raise_longest_ttl\x18\x1f \x01(\v2\".lockd.sharding.v1.RaiseLongestTTLH\x00R\x0fraiseLongestTtl\x12\x1c\n" +
+	"\x11raise_longest_ttl\x18\x1f \x01(\v2\".lockd.sharding.v1.RaiseLongestTTLH\x00R\x0fraiseLongestTtl\x12=\n" +
+	"\n" +
+	"pin_leader\x18  \x01(\v2\x1c.lockd.sharding.v1.PinLeaderH\x00R\tpinLeader\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x14 \x01(\x03R\batUnixMs\x12\x16\n" +
 	"\x06format\x18\x15 \x01(\x04R\x06format\x12E\n" +
@@ -7360,7 +7492,13 @@ const file_shard_proto_rawDesc = "" +
 	"\fPlaceReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x18\n" +
-	"\aremoved\x18\x03 \x01(\bR\aremoved\"8\n" +
+	"\aremoved\x18\x03 \x01(\bR\aremoved\";\n" +
+	"\tPinLeader\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x18\n" +
+	"\aexpired\x18\x02 \x01(\x04R\aexpired\"9\n" +
+	"\tLeaderPin\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"8\n" +
 	"\n" +
 	"RetireNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x16\n" +
@@ -7433,7 +7571,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x06closed\x18\x05 \x01(\bR\x06closed\"@\n" +
 	"\vRingSegment\x12\x1b\n" +
 	"\tlast_hash\x18\x01 \x01(\x06R\blastHash\x12\x14\n" +
-	"\x05group\x18\x02 \x01(\x04R\x05group\"\xeb\b\n" +
+	"\x05group\x18\x02 \x01(\x04R\x05group\"\xaa\t\n" +
 	"\vSystemState\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x14\n" +
@@ -7461,7 +7599,9 @@ const file_shard_proto_rawDesc = "" +
 	"\fgrant_pauses\x18\x1e \x03(\v2\x1d.lockd.sharding.v1.GrantPauseR\vgrantPauses\x12$\n" +
 	"\x0elongest_ttl_ms\x18\x1f \x01(\x03R\flongestTtlMs\x12(\n" +
 	"\x10counted_all_ttls\x18  \x01(\bR\x0ecountedAllTtls\x12U\n" +
-	"\x13idempotency_records\x18\x17 \x03(\v2$.lockd.sharding.v1.IdempotencyRecordR\x12idempotencyRecords\"\xc5\x01\n" +
+	"\x13idempotency_records\x18\x17 \x03(\v2$.lockd.sharding.v1.IdempotencyRecordR\x12idempotencyRecords\x12=\n" +
+	"\vleader_pins\x18! \x03(\v2\x1c.lockd.sharding.v1.LeaderPinR\n" +
+	"leaderPins\"\xc5\x01\n" +
 	"\rSystemApplied\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\x04R\x06change\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12!\n" +
@@ -7622,7 +7762,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7682,46 +7822,48 @@ var file_shard_proto_goTypes = []any{
 	(*Node)(nil),                 // 55: lockd.sharding.v1.Node
 	(*AddNode)(nil),              // 56: lockd.sharding.v1.AddNode
 	(*PlaceReplica)(nil),         // 57: lockd.sharding.v1.PlaceReplica
-	(*RetireNode)(nil),           // 58: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 59: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 60: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 61: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 62: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 63: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 64: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 65: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 66: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 67: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 68: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 69: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 70: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 71: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 72: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 73: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 74: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 75: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 76: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 77: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 78: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 79: lockd.sharding.v1.Members
-	(*TransferLeaderQuery)(nil),  // 80: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 81: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 82: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 83: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 84: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 85: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 86: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 87: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 88: lockd.lease.v1.Command
-	(*leasepb.Result)(nil),       // 89: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 90: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 91: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 92: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 93: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 94: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 95: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 96: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 97: lockd.lease.v1.LostLock
+	(*PinLeader)(nil),            // 58: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),            // 59: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),           // 60: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),         // 61: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),               // 62: lockd.sharding.v1.Change
+	(*QueueChange)(nil),          // 63: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),       // 64: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),         // 65: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),            // 66: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),            // 67: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                 // 68: lockd.sharding.v1.Move
+	(*OpenMove)(nil),             // 69: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),              // 70: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),          // 71: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),          // 72: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),        // 73: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),         // 74: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),              // 75: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),          // 76: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),            // 77: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),      // 78: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),         // 79: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),         // 80: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),              // 81: lockd.sharding.v1.Members
+	(*TransferLeaderQuery)(nil),  // 82: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),           // 83: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                // 84: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),   // 85: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),        // 86: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),          // 87: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),          // 88: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),       // 89: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 90: lockd.lease.v1.Command
+	(*leasepb.Result)(nil),       // 91: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 92: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 93: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 94: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 95: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 96: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 97: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 98: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 99: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
 	12,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -7732,13 +7874,13 @@ var file_shard_proto_depIdxs = []int32{
 	18,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
 	19,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
 	20,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	72,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	83,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	81,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	80,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	77,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	78,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	85,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	74,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	85,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	83,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	82,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	79,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	80,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	87,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
 	13,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
 	15,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	10,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
@@ -7747,113 +7889,115 @@ var file_shard_proto_depIdxs = []int32{
 	22,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
 	9,   // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
-	88,  // 23: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	90,  // 23: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
 	30,  // 24: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	89,  // 25: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	91,  // 25: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
 	31,  // 26: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	90,  // 27: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	91,  // 28: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	92,  // 27: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	93,  // 28: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
 	33,  // 29: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	71,  // 30: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	73,  // 30: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
 	26,  // 31: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
 	27,  // 32: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	73,  // 33: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	84,  // 34: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	82,  // 35: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	79,  // 36: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	86,  // 37: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	75,  // 33: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	86,  // 34: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	84,  // 35: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	81,  // 36: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	88,  // 37: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
 	25,  // 38: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
 	11,  // 39: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
 	34,  // 40: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	92,  // 41: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	94,  // 41: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
 	0,   // 42: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	93,  // 43: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	94,  // 44: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	95,  // 43: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	96,  // 44: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
 	28,  // 45: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
 	29,  // 46: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	95,  // 47: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	96,  // 48: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	97,  // 47: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	98,  // 48: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
 	1,   // 49: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
 	32,  // 50: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
 	2,   // 51: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	97,  // 52: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	90,  // 53: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	91,  // 54: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	95,  // 55: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	99,  // 52: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	92,  // 53: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	93,  // 54: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	97,  // 55: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
 	35,  // 56: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
 	36,  // 57: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
 	41,  // 58: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	59,  // 59: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	61,  // 60: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	62,  // 61: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	64,  // 62: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	65,  // 63: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	67,  // 64: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	68,  // 65: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	63,  // 66: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	61,  // 59: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	63,  // 60: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	64,  // 61: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	66,  // 62: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	67,  // 63: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	69,  // 64: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	70,  // 65: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	65,  // 66: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
 	56,  // 67: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
 	57,  // 68: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	58,  // 69: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	60,  // 69: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
 	51,  // 70: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
 	46,  // 71: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
 	47,  // 72: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
 	43,  // 73: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
 	44,  // 74: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	38,  // 75: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	49,  // 76: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	53,  // 77: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	54,  // 78: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 79: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	66,  // 80: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	48,  // 81: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	45,  // 82: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	52,  // 83: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	95,  // 84: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	49,  // 85: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	50,  // 86: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	49,  // 87: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	50,  // 88: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	52,  // 89: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	53,  // 90: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	95,  // 91: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	55,  // 92: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	55,  // 93: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 94: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 95: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	60,  // 96: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 97: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	54,  // 98: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	95,  // 99: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 100: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	66,  // 101: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 102: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	54,  // 103: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 104: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	69,  // 105: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	60,  // 106: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	66,  // 107: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	54,  // 108: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	55,  // 109: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	48,  // 110: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	45,  // 111: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	52,  // 112: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	53,  // 113: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	42,  // 114: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	39,  // 115: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	40,  // 116: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	60,  // 117: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	66,  // 118: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	54,  // 119: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 120: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	55,  // 121: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	95,  // 122: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	95,  // 123: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 124: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	125, // [125:125] is the sub-list for method output_type
-	125, // [125:125] is the sub-list for method input_type
-	125, // [125:125] is the sub-list for extension type_name
-	125, // [125:125] is the sub-list for extension extendee
-	0,   // [0:125] is the sub-list for field type_name
+	58,  // 75: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	38,  // 76: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	49,  // 77: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	53,  // 78: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	54,  // 79: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 80: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	68,  // 81: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	48,  // 82: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	45,  // 83: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	52,  // 84: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	97,  // 85: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	49,  // 86: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	50,  // 87: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	49,  // 88: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	50,  // 89: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	52,  // 90: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	53,  // 91: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	97,  // 92: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	55,  // 93: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	55,  // 94: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 95: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 96: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	62,  // 97: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 98: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	54,  // 99: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	97,  // 100: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 101: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	68,  // 102: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 103: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	54,  // 104: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 105: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	71,  // 106: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	62,  // 107: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	68,  // 108: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	54,  // 109: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	55,  // 110: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	48,  // 111: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	45,  // 112: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	52,  // 113: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	53,  // 114: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	42,  // 115: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	39,  // 116: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	59,  // 117: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	40,  // 118: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	62,  // 119: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	68,  // 120: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	54,  // 121: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	55,  // 122: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	55,  // 123: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	97,  // 124: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	97,  // 125: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 126: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	127, // [127:127] is the sub-list for method output_type
+	127, // [127:127] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -7925,6 +8069,7 @@ func file_shard_proto_init() {
 		(*SystemCommand_ForgetLeaseKey)(nil),
 		(*SystemCommand_ShortenGrantPause)(nil),
 		(*SystemCommand_RaiseLongestTtl)(nil),
+		(*SystemCommand_PinLeader)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -7932,7 +8077,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   81,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

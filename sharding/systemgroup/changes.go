@@ -56,6 +56,8 @@ func (s *StateMachine) applyCommand(index uint64, cmd *shardpb.SystemCommand) *s
 		return s.shortenGrantPause(op.ShortenGrantPause)
 	case *shardpb.SystemCommand_RaiseLongestTtl:
 		return s.raiseLongestTTL(op.RaiseLongestTtl)
+	case *shardpb.SystemCommand_PinLeader:
+		return s.pinLeader(index, op.PinLeader)
 	}
 	return refusedResult("", "unknown operation")
 }

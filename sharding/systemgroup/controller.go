@@ -35,7 +35,7 @@ type clusterController struct {
 	proposals    []consensus.Proposal
 
 	// groupChanger and replicaChanger start and end the two kinds of changes.
-	groupChanger, replicaChanger, inspector, lostLeasesEnder worker
+	groupChanger, replicaChanger, inspector, lostLeasesEnder, pinEnder worker
 
 	groupProgress      groupProgress
 	rangePlan          rangePlan
@@ -47,6 +47,7 @@ type clusterController struct {
 	repairAt  time.Duration // when to look next whether a node needs a repair
 	inspectAt time.Duration // when the groups are inspected next
 	balancer  leaderBalancer
+	pinEndsAt map[uint64]time.Duration // by the number of the pin
 }
 
 // groupProgress tells since when a change of the groups has left the ring at one epoch.
@@ -59,9 +60,9 @@ func newClusterController(s *StateMachine, now time.Duration) *clusterController
 	o := &clusterController{
 		system: s, openRequests: make(map[uint64]func()),
 		liveness: newLiveness(now, s.requests.Self, s.requests.ScaleTimeout), inspectAt: now + inspectionPause,
-		balancer: leaderBalancer{calmSince: now},
+		balancer: leaderBalancer{calmSince: now}, pinEndsAt: make(map[uint64]time.Duration),
 	}
-	for _, w := range []*worker{&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder} {
+	for _, w := range []*worker{&o.groupChanger, &o.replicaChanger, &o.inspector, &o.lostLeasesEnder, &o.pinEnder} {
 		w.clusterController = o
 	}
 	o.replicaPlan.systemJob = o.newReplicaJob(uint64(routing.SystemGroup))
@@ -99,6 +100,7 @@ func (o *clusterController) collectProposals(now time.Duration) (proposals []con
 	if o.lostLeasesEnder.isReady() {
 		o.lostLeasesEnder.endLostLeases()
 	}
+	o.pinEnder.endExpiredPins()
 	if o.liveness.isKnown {
 		o.advanceChanges()
 	}

@@ -95,6 +95,8 @@ func writeSystemFormat(t *testing.T) {
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_ShortenGrantPause{ShortenGrantPause: &shardpb.ShortenGrantPause{Number: firstGrantPause}}}))
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: &shardpb.RaiseLongestTTL{TtlMs: 1, CountedAll: true}}}))
 
+	c.entry(shardpb.MustMarshal(NewLeaderPin(2)))
+
 	_, token := testToken(1, "ci", "read")
 	for _, at := range []time.Duration{0, time.Minute} { // the second one is a retry
 		c.entry(shardpb.MustMarshal(keyedChange("token", at, access.Change{NewToken: token})))

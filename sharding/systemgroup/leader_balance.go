@@ -9,6 +9,10 @@ import (
 	"lockd/sharding/shardpb"
 )
 
+// DefaultBalanceAfter is the Config.BalanceAfter of a node. Each transfer costs a moment of service, so the
+// controller first waits whether another node restarts.
+const DefaultBalanceAfter = 8 * time.Second
+
 const (
 	// maxLeaderTransfers limits the transfers after one inspection, and leaderPause is the time until the next one.
 	maxLeaderTransfers = 256
@@ -30,7 +34,13 @@ type leaderBalancer struct {
 // mayBalance reports whether the cluster has been calm for long enough.
 func (o *clusterController) mayBalance() bool {
 	after := o.system.config.BalanceAfter
-	return after != 0 && o.now >= o.balancer.calmSince+after
+	if after == 0 {
+		return false
+	}
+	if o.system.State.Format < LeaderPinFormat {
+		after = max(after, leaderPinDuration) // the log cannot tell which leaders an operator has chosen
+	}
+	return o.now >= o.balancer.calmSince+after
 }
 
 // balanceLeaders transfers leaderships until no node leads two groups more than another that could lead one of them.
@@ -44,7 +54,7 @@ func (w *worker) balanceLeaders(groups []ledGroup) {
 		isEligible[n.Id] = IsLeaderEligible(n)
 	}
 	transfers := planTransfers(groups, func(t leaderTransfer) bool {
-		return isEligible[t.to] && b.transfers[t.group] < maxTransfersPerGroup
+		return isEligible[t.to] && !w.system.isPinned(t.group) && b.transfers[t.group] < maxTransfersPerGroup
 	})
 	var queries []groupQuery
 	for _, t := range transfers {

@@ -118,6 +118,10 @@ func CheckForwarded(from consensus.NodeID, command []byte) error {
 	switch op := cmd.Op.(type) {
 	case *shardpb.SystemCommand_AddNode, *shardpb.SystemCommand_QueueChange, *shardpb.SystemCommand_CancelChange, *shardpb.SystemCommand_RotateLeaseKey,
 		*shardpb.SystemCommand_RaiseLongestTtl:
+	case *shardpb.SystemCommand_PinLeader:
+		if op.PinLeader.GetExpired() != 0 {
+			return errors.New("only the leader of the system group ends a pin")
+		}
 	case *shardpb.SystemCommand_ChangeAccess:
 		if err := checkAuthority(op.ChangeAccess.GetAuthority()); err != nil {
 			return err
