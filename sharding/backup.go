@@ -74,7 +74,7 @@ func (r *Router) StartBackup(ctx context.Context) (write func(io.Writer) error, 
 		return nil, err
 	}
 	b := &clusterBackup{Router: r, ctx: ctx, backupNumber: newRandomNumber(r.core.RandomSource)}
-	until := r.core.Now() + takeSnapshotsTimeout
+	until := r.core.Now() + r.core.ScaleTimeout(takeSnapshotsTimeout)
 	for {
 		err := b.takeSnapshots()
 		if err == nil {
@@ -159,7 +159,7 @@ func (b *clusterBackup) keepSnapshots() (stop func()) {
 const endBackupTimeout = time.Second
 
 func (b *clusterBackup) endBackup() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), endBackupTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.ctx), b.core.ScaleTimeout(endBackupTimeout))
 	defer cancel()
 	b.askAllGroups(ctx, shardpb.BackupStep_BACKUP_END)
 }

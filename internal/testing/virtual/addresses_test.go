@@ -47,6 +47,13 @@ func (c *virtualCluster) withoutClusterFlag(join ...string) {
 	}
 }
 
+// holdNightly acquires the lock nightly for longer than a test takes.
+func (c *virtualCluster) holdNightly() response {
+	c.t.Helper()
+	alice := c.newClient("alice")
+	return expect(c.t, alice.acquireLock(c.t.Context(), c.nodes[0], nightly, "", requestBody{"ttl": "5m"}), 200)
+}
+
 // change queues a change of the cluster, and waits until all changes are done.
 func (c *virtualCluster) change(via *virtualNode, request api.ChangeRequest) {
 	c.t.Helper()
@@ -92,8 +99,7 @@ func TestNodesChangeAddresses(t *testing.T) {
 			t.Run(name+"/"+security, func(t *testing.T) {
 				inBubble(t, func(t *testing.T) {
 					c := newConfiguredCluster(t, soak.Seed(1), 3, newConfigure(t))
-					alice := c.newClient("alice")
-					held := expect(t, alice.acquireLock(t.Context(), c.nodes[0], nightly, "", requestBody{"ttl": "5m"}), 200)
+					held := c.holdNightly()
 					time.Sleep(time.Second) // all nodes hear of each other's commits
 					c.withoutClusterFlag()
 					running := accident(c)
@@ -150,7 +156,7 @@ func expectService(t *testing.T, c *virtualCluster, running []*virtualNode, held
 func TestOtherClustersTakeAddresses(t *testing.T) {
 	on(t, 1, func(t *testing.T, c *virtualCluster) {
 		members := slices.Clone(c.nodes)
-		held := expect(t, c.newClient("alice").acquireLock(t.Context(), members[0], nightly, "", requestBody{"ttl": "5m"}), 200)
+		held := c.holdNightly()
 		c.withoutClusterFlag()
 		for _, n := range members[1:] {
 			n.crashProcess(false)
@@ -171,7 +177,7 @@ func TestOtherClustersTakeAddresses(t *testing.T) {
 func TestNodeJoinsAtAddressOfDeadNode(t *testing.T) {
 	on(t, 1, func(t *testing.T, c *virtualCluster) {
 		n1, n2, n3 := c.nodes[0], c.nodes[1], c.nodes[2]
-		held := expect(t, c.newClient("alice").acquireLock(t.Context(), n1, nightly, "", requestBody{"ttl": "5m"}), 200)
+		held := c.holdNightly()
 		n3.crashProcess(false)
 		c.withoutClusterFlag(n3.host()+peerPort, n1.host()+peerPort)
 		n4 := c.addNode("n4", n3.host())

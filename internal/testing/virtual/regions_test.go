@@ -57,6 +57,9 @@ func newRegionsStory(t *testing.T, seed uint64) *regionsStory {
 			s.spread = append(s.spread, namespace)
 		}
 	}
+	if len(s.spread) != 3 {
+		t.Fatalf("the namespaces %v are not in three groups", s.spread)
+	}
 	return s
 }
 
@@ -105,6 +108,24 @@ func TestThreeRegions(t *testing.T) {
 	}
 }
 
+// Nodes must connect and serve at a round trip of 300 ms, even with the default settings.
+func TestRestartAtLongRoundTrip(t *testing.T) {
+	on(t, 3, func(t *testing.T, c *virtualCluster) {
+		held, far := c.holdNightly(), virtualnet.RouteCondition{ExtraDelay: 150 * time.Millisecond}
+		for _, from := range c.nodes {
+			from.crashProcess(false)
+			for _, to := range c.otherNodes(from) {
+				c.network.SetCondition(from.name, to.name, far)
+			}
+		}
+		for _, n := range c.nodes {
+			n.startProcess()
+		}
+		c.awaitReady(time.Minute)
+		expectService(t, c, c.nodes, held)
+	})
+}
+
 // useLocks measures requests at the leader and in another region. It returns a grant of nightly.
 func (s *regionsStory) useLocks(record func(string, time.Duration)) response {
 	leader, _ := s.awaitLeader(nightly.Namespace)
@@ -114,10 +135,11 @@ func (s *regionsStory) useLocks(record func(string, time.Duration)) response {
 			s.t.Helper()
 			record(name+" at "+place, expect(s.t, a, 200).ReceivedAt.Sub(a.SentAt))
 		}
-		measure("acquire", s.post(n, lockName(nightly.Namespace, n.name).Path()+"/acquire", requestBody{"lease": held.Lease}))
+		own := lockName(nightly.Namespace, n.name)
+		measure("acquire", s.post(n, own.Path()+"/acquire", requestBody{"lease": held.Lease}))
 		measure("keepalive", s.client.renewLease(s.t.Context(), n, held.Lease))
-		both := s.multiLock("multi-" + n.name)["locks"]
-		measure("multi-lock", s.post(n, "/v1/multilock/acquire", requestBody{"lease": held.Lease, "locks": both}))
+		all := s.multiLock("multi-" + n.name)["locks"]
+		measure("multi-lock", s.post(n, "/v1/multilock/acquire", requestBody{"lease": held.Lease, "locks": all}))
 	}
 	return held
 }
@@ -140,7 +162,8 @@ func (s *regionsStory) contend() {
 			}
 			time.Sleep(100 * time.Millisecond)
 			holder.Unlock()
-			if a := s.client.sendRequest(s.t.Context(), http.MethodDelete, n, "/v1/leases/"+a.Lease, "", nil); a.StatusCode/100 != 2 {
+			a = s.client.sendRequest(s.t.Context(), http.MethodDelete, n, "/v1/leases/"+a.Lease, "", nil)
+			if a.StatusCode/100 != 2 {
 				s.t.Errorf("at %s: the lease stays: %v", n.name, a)
 			}
 		})
@@ -168,7 +191,8 @@ func (s *regionsStory) loseRegion(record func(string, time.Duration)) {
 	attempt := 0
 	s.awaitCondition(time.Minute, "a multi-lock without a region", func() bool {
 		attempt++
-		return s.post(survivor, "/v1/multilock/acquire", s.multiLock(fmt.Sprint("survivor-", attempt))).StatusCode == 200
+		body := s.multiLock(fmt.Sprint("survivor-", attempt))
+		return s.post(survivor, "/v1/multilock/acquire", body).StatusCode == 200
 	})
 	s.separateRegions(noRegion)
 	s.awaitReady(time.Minute)

@@ -120,7 +120,7 @@ func firstServed(c *virtualCluster, n *virtualNode) (first response, took time.D
 	c.t.Helper()
 	client := c.newClient("prober")
 	began := time.Now()
-	answers := make(chan response, 100)
+	answers := make(chan response, 400) // for 20 s: votes can split several times on a slow network
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithCancel(c.t.Context())
