@@ -1,7 +1,6 @@
-package client_test
+package docs
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -17,15 +16,11 @@ func withoutIndent(text string) string {
 	return b.String()
 }
 
-// The code on the page about this package is a part of examples and tests that run.
-func TestPageShowsCodeThatRuns(t *testing.T) {
+// The code on the page about the Go client is a part of examples and tests that run.
+func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
-	for _, name := range []string{"example_test.go", "lockdtest/node_test.go"} {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tested.WriteString(withoutIndent(string(text)))
+	for _, name := range []string{"client/example_test.go", "client/lockdtest/node_test.go"} {
+		tested.WriteString(withoutIndent(manual.Read(t, name)))
 	}
 	const page = "docs/client.md"
 	examples := 0
