@@ -15,7 +15,8 @@ COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 VOLUME /data
 EXPOSE 8080 7080
-ENV LOCKD_DATA_DIR=/data
+# With LOCKD_CONTAINER, the default of --listen is 0.0.0.0:8080, which a published port can reach.
+ENV LOCKD_DATA_DIR=/data LOCKD_CONTAINER=true
 HEALTHCHECK --interval=2s --timeout=2s --start-period=20s --retries=5 CMD ["/lockd", "health"]
 ENTRYPOINT ["/lockd"]
 CMD ["serve"]

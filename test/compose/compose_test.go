@@ -53,7 +53,7 @@ func startCluster(t *testing.T) []string {
 	buildLockdImage(t)
 	buildPrometheusImage(t)
 	// The Dockerfile's first stage needs a registry, so the images above take the place of --build.
-	up := strings.ReplaceAll(manual.Blocks(t, "docs/install.md", "Docker")[0].Text(), "--build", "--no-build")
+	up := strings.ReplaceAll(manual.Blocks(t, "docs/install.md", "Docker Compose")[0].Text(), "--build", "--no-build")
 	run(t, "env", "COMPOSE_PROJECT_NAME="+project, "bash", "-ec", up)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -78,6 +78,7 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "1h", "owner": "n1's client"}).RequireStatus(t, 200)
 	awaitTargets(t, 3)
 	awaitAlerts(t)
+	run(t, "bash", "-c", `page=$(curl -fsS http://127.0.0.1:9090/user/runbook.html) && [[ $page = *'id="lockdnoleader"'* ]]`)
 
 	var leader string
 	proc.Eventually(t, patience, "the lock has a leader", func() bool {
@@ -154,7 +155,7 @@ func buildImage(t *testing.T, dir, tag, dockerfile string) {
 // TestComposeProfileOfGrafana checks only the file: the image of Grafana comes from a registry.
 func TestComposeProfileOfGrafana(t *testing.T) {
 	config := run(t, "docker-compose", "--profile", "grafana", "config")
-	mounts := regexp.MustCompile(`(?m)^ +- (/.*/deploy/.*):/.*:ro$`).FindAllStringSubmatch(config, -1)
+	mounts := regexp.MustCompile(`(?m)^ +- (/.*\.\w+):/.*:ro$`).FindAllStringSubmatch(config, -1)
 	if len(mounts) != 5 {
 		t.Errorf("%d files are mounted, want two for Prometheus and three for Grafana:\n%s", len(mounts), config)
 	}

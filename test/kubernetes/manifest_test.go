@@ -73,4 +73,16 @@ func TestManifest(t *testing.T) {
 	if s := services[set.Spec.ServiceName]; s.Spec.ClusterIP != core.ClusterIPNone || !s.Spec.PublishNotReadyAddresses {
 		t.Errorf("%q gives the pods no names before they are ready", set.Spec.ServiceName)
 	}
+
+	pod := set.Spec.Template.Spec
+	const shutdownSeconds = 10
+	if l := pod.Containers[0].Lifecycle; l == nil || l.PreStop == nil || l.PreStop.Sleep == nil {
+		t.Error("preStop must be a sleep action, because the image has no shell")
+	} else if l.PreStop.Sleep.Seconds+shutdownSeconds > *pod.TerminationGracePeriodSeconds {
+		t.Error("the grace period is too short for the pause and the shutdown")
+	}
+	if spread := pod.TopologySpreadConstraints; len(spread) != 1 || spread[0].TopologyKey != core.LabelTopologyZone ||
+		!labels.Equals(spread[0].LabelSelector.MatchLabels, set.Spec.Selector.MatchLabels) {
+		t.Errorf("the pods are not spread over zones: %v", spread)
+	}
 }

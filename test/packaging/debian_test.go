@@ -162,6 +162,36 @@ func (c *container) exists(path string) bool {
 	return c.command("test", "-e", path).Run() == nil
 }
 
+// checkRestartPolicy begins and ends with a running node.
+func checkRestartPolicy(c *container) {
+	property := func(name string) string { return c.run("systemctl", "show", "--value", "--property="+name, "lockd") }
+	process := property("MainPID")
+	c.run("systemctl", "reload", "lockd")
+	proc.Eventually(c.t, patience, "the node logs the reload", func() bool {
+		return strings.Contains(c.run("journalctl", "--unit", "lockd"), "SIGHUP: reloading")
+	})
+	if property("MainPID") != process {
+		c.t.Error("the node did not survive a reload")
+	}
+
+	c.run("systemctl", "kill", "--signal=QUIT", "lockd") // Go exits with status 2, as after a panic
+	proc.Eventually(c.t, patience, "systemd restarts a crashed node", func() bool {
+		return property("NRestarts") == "1" && property("SubState") == "running"
+	})
+
+	for _, wrong := range []string{"grups: 1", "audit-log: /nonexistent/audit.log"} {
+		c.run("sh", "-c", "echo '"+wrong+"' >>/etc/lockd/lockd.yaml")
+		if c.command("systemctl", "restart", "lockd").Run() == nil {
+			c.t.Error("the node starts with", wrong)
+		}
+		if state := property("SubState"); state != "failed" {
+			c.t.Errorf("with %s, the unit's state is %s, want failed", wrong, state)
+		}
+		c.run("sed", "-i", "$d", "/etc/lockd/lockd.yaml")
+	}
+	c.run("systemctl", "start", "lockd")
+}
+
 func TestDebianPackage(t *testing.T) {
 	const lock = "/v1/namespaces/jobs/locks/nightly"
 	debian := manual.Blocks(t, "docs/install.md", "Debian and Ubuntu")
@@ -183,6 +213,8 @@ func TestDebianPackage(t *testing.T) {
 	if user := c.run("stat", "--format", "%U %a", "/var/lib/lockd", "/var/lib/lockd/admin.sock"); user != "lockd 700\nlockd 700" {
 		t.Error("the data directory and the admin socket:", user)
 	}
+
+	checkRestartPolicy(c)
 
 	process := c.run("systemctl", "show", "--property=MainPID", "lockd")
 	c.follow(install)

@@ -1,0 +1,23 @@
+# Makes the Prometheus Operator scrape each node once. A ServiceMonitor would find each pod behind two Services, and
+# double all sums. docs/install.md has the commands for the token.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: lockd
+  labels: {app.kubernetes.io/name: lockd}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: lockd}
+  jobLabel: app.kubernetes.io/name # the alerts expect the job "lockd"
+  podMetricsEndpoints:
+    - port: rest
+      scheme: https
+      honorLabels: true # lockd's label "namespace" is not that of Kubernetes
+      authorization:
+        credentials: {name: lockd-metrics, key: token}
+      tlsConfig:
+        serverName: lockd.default.svc # the certificates do not have the addresses of the pods
+        ca:
+          secret: {name: lockd-metrics, key: ca.crt}
+      relabelings: # a replaced pod keeps its name, but not its address
+        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
