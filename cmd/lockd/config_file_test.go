@@ -39,6 +39,7 @@ func TestSettingsAsPeopleWriteThem(t *testing.T) {
 		"a comment in Latin-1": "# gr\xf6\xdfe\n" + plain,
 		"tabs between words":   with(": ", ":\t"),
 		"tabs in empty lines":  with("\n", "\t\n\t\n\t# comment\n"),
+		"no-break spaces":      with(": ", ":\u00a0"),
 		"document markers":     "---\n" + plain + "---\n# nothing\n",
 		"null for no value":    plain + "audit-log: null\ntls-cert: ~\ntls-key:\ninvitation: NULL\n",
 		"home":                 with("/nonexistent/me", "~"),

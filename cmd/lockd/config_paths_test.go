@@ -34,7 +34,7 @@ func TestDataUnderALiteralNameStaysInUse(t *testing.T) {
 		fillDir(t, dir)
 		for source, load := range sources {
 			if c, err := load(); err != nil || c.DataDir != dir || len(c.warnings) != 1 {
-				t.Errorf("%s: with data in %q: directory %q, warnings %q, error %v", source, dir, c.DataDir, c.warnings, err)
+				t.Errorf("%s: data in %q: got %q, warnings %q, %v", source, dir, c.DataDir, c.warnings, err)
 			}
 		}
 	}

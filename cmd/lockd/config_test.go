@@ -241,7 +241,7 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		HeartbeatInterval: time.Millisecond,
 		ElectionTimeout:   time.Hour,
 		SnapshotBytes:     1,
-		Quotas:            QuotaConfig{GroupBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1},
+		Quotas:            QuotaConfig{GroupBytes: 1, NodeBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1},
 		TLS:               TLSConfig{PeerNames: []string{"n1"}, ClientCA: "ca.pem"},
 		AuditLog:          "/var/log/",
 		MetricsNamespaces: []string{"a/b"},

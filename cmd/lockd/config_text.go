@@ -16,6 +16,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// keyPrefix matches a line up to its value. Text that was copied from a web page can have no-break spaces there.
+var keyPrefix = regexp.MustCompile(`^[ \x{a0}]*([\w.-]+[ \x{a0}]*:|-)[ \x{a0}]+`)
+
+var plainSpaces = strings.NewReplacer("\u00a0", " ")
+
 // decodeConfigText returns a file as UTF-8 with "\n" at the end of each line, whichever editor has saved it.
 func decodeConfigText(raw []byte) (string, error) {
 	text := string(raw)
@@ -36,7 +41,7 @@ func decodeConfigText(raw []byte) (string, error) {
 		if !utf8.ValidString(line) || strings.ContainsFunc(line, isControl) {
 			return "", fmt.Errorf("line %d: has bytes that are not text; save the file as UTF-8", i+1)
 		}
-		lines[i] = line
+		lines[i] = keyPrefix.ReplaceAllStringFunc(line, plainSpaces.Replace)
 	}
 	return strings.Join(lines, "\n"), nil
 }

@@ -29,7 +29,8 @@ func TestContainerChangesOnlyTheDefaultAddress(t *testing.T) {
 }
 
 func TestManifestNamesThisVersion(t *testing.T) {
-	if want := "image: lockd:" + version + "\n"; !strings.Contains(manual.Read(t, "deploy/kubernetes/lockd.yaml"), want) {
+	want := "image: lockd:" + version + "\n"
+	if !strings.Contains(manual.Read(t, "deploy/kubernetes/lockd.yaml"), want) {
 		t.Errorf("deploy/kubernetes/lockd.yaml has no %q", want)
 	}
 }

@@ -19,7 +19,8 @@ func TestReloadReachesAllFollowers(t *testing.T) {
 		ctx, reload := WithReload(t.Context())
 		var failures atomic.Int64
 		follow := func() {
-			w := WatchedFiles{Files: []NamedFile{{Path: path}}, Use: func([][]byte) error { return errors.New("broken") }}
+			w := WatchedFiles{Files: []NamedFile{{Path: path}}}
+			w.Use = func([][]byte) error { return errors.New("broken") }
 			go w.Follow(ctx, func(error) { failures.Add(1) })
 		}
 		for i, step := range []struct {

@@ -78,7 +78,10 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "1h", "owner": "n1's client"}).RequireStatus(t, 200)
 	awaitTargets(t, 3)
 	awaitAlerts(t)
-	run(t, "bash", "-c", `page=$(curl -fsS http://127.0.0.1:9090/user/runbook.html) && [[ $page = *'id="lockdnoleader"'* ]]`)
+	runbook := run(t, "curl", "-fsS", "http://127.0.0.1:9090/user/runbook.html")
+	if !strings.Contains(runbook, `id="lockdnoleader"`) {
+		t.Errorf("Prometheus does not serve the runbook: %s", runbook)
+	}
 
 	var leader string
 	proc.Eventually(t, patience, "the lock has a leader", func() bool {

@@ -90,9 +90,10 @@ func startPod(t *testing.T, dir, pod string) {
 	const fsGroup = `mkdir -p "$1"; chgrp -R 65532 "$1"; chmod -R ug+rwX "$1"; find "$1" -type d -exec chmod g+s {} +`
 	run(t, "bash", "-ec", fsGroup, "bash", volume)
 	run(t, "docker", slices.Concat([]string{
-		"run", "--detach", "--name", pod, "--hostname", pod, "--network", project, "--network-alias", pod + ".lockd-nodes",
+		"run", "--detach", "--name", pod, "--hostname", pod, "--network", project,
+		"--network-alias", pod + ".lockd-nodes", "--volume", volume + ":/data",
 		"--read-only", "--user", "65532:65532", "--cap-drop", "ALL", "--publish", "127.0.0.1::8080",
-		"--volume", filepath.Join(dir, "secrets", "lockd-certificates") + ":/certificates:ro", "--volume", volume + ":/data",
+		"--volume", filepath.Join(dir, "secrets", "lockd-certificates") + ":/certificates:ro",
 	}, podEnvironment(t, pod), []string{lockdImage})...)
 }
 
@@ -105,7 +106,8 @@ func deletePods(t *testing.T, names ...string) {
 func awaitPods(t *testing.T) {
 	t.Helper()
 	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
-		states := run(t, "docker", append([]string{"inspect", "-f", "{{.State.Status}},{{.State.Health.Status}}"}, pods...)...)
+		const format = "{{.State.Status}},{{.State.Health.Status}}"
+		states := run(t, "docker", append([]string{"inspect", "--format", format}, pods...)...)
 		if strings.Contains(states, "exited") {
 			t.Fatalf("a pod has exited:\n%s", states)
 		}
@@ -186,7 +188,8 @@ func TestPodsOfKubernetes(t *testing.T) {
 	}
 	awaitPods(t)
 
-	if status := run(t, "docker", "exec", "lockd-0", "/lockd", "status", "jobs/nightly"); !strings.Contains(status, "survivor") {
+	status := run(t, "docker", "exec", "lockd-0", "/lockd", "status", "jobs/nightly")
+	if !strings.Contains(status, "survivor") {
 		t.Errorf("the lock was lost: %s", status)
 	}
 	for _, pod := range pods {
