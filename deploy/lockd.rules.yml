@@ -92,6 +92,16 @@ groups:
           description: "Both nodes are up, but {{ $labels.instance }} has no connection to {{ $labels.peer }}."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdpeerunreachable"
 
+      # LockdSlowDisk sees only writes that have returned.
+      - alert: LockdDiskStalled
+        expr: lockd_disk_stall_seconds >= 10
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of lockd node {{ $labels.instance }} has stalled"
+          description: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskstalled"
+
       - alert: LockdSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(lockd_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m

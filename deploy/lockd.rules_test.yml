@@ -169,6 +169,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdSlowDisk",alertstate="firing",instance="n2",severity="ticket"}', value: 1}
 
+  - name: a disk that stalls for half a minute, and one that hangs
+    interval: 15s
+    input_series:
+      - {series: 'lockd_disk_stall_seconds{instance="n1"}', values: "0 15 30 0x20"}
+      - {series: 'lockd_disk_stall_seconds{instance="n2"}', values: "0+15x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[2m]))
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="LockdDiskStalled",instance="n2"}', value: 1}
+
   - name: a fifth of the holders in one namespace die, and a single one elsewhere
     interval: 15s
     input_series:

@@ -37,6 +37,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddAccessTokens(func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddMemoryMetrics(func() MemorySample { return MemorySample{Budget: 1 << 30, Records: 1 << 20} })
 	m.AddDeadlocks(func() int { return 1 })
+	m.AddDiskStall(func() time.Duration { return time.Second })
 	m.CountDroppedLine()
 	m.CountQuotaRefusal("")
 	return reg

@@ -72,6 +72,12 @@ func (m *Metrics) AddStoreMetrics(freeBytes func() (uint64, error), lastBackup f
 	})
 }
 
+// AddDiskStall adds the age of the oldest unfinished disk operation, which is read at scrape time. Call it once.
+func (m *Metrics) AddDiskStall(stallTime func() time.Duration) {
+	m.addGauge("lockd_disk_stall_seconds", "Age of the oldest unfinished disk operation, in steps of 0.5 s.",
+		nil, func() float64 { return stallTime().Seconds() })
+}
+
 // AddCertificate adds the time at which a certificate expires, which is read at scrape time.
 // use says for which connections the certificate is. Call it once for each use.
 func (m *Metrics) AddCertificate(use string, expiresAt func() time.Time) {

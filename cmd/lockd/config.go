@@ -33,6 +33,8 @@ type Config struct {
 	// ReplaceAfter is how long a node must be silent until its replicas go to others; 0 means
 	// never. The setting of the node that leads the system group counts.
 	ReplaceAfter time.Duration
+	// DiskTimeout is how long one disk operation may take before the process exits; 0 means for ever.
+	DiskTimeout time.Duration
 	// HeartbeatInterval is the time between two heartbeats of a leader.
 	HeartbeatInterval time.Duration
 	// ElectionTimeout is the shortest time without a heartbeat after which a follower
@@ -135,6 +137,7 @@ func defaultConfig() Config {
 		Cluster:         ClusterConfig{GroupCount: 4, ReplicationFactor: 3},
 		ReplaceAfter:    10 * time.Minute, HeartbeatInterval: 100 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 		SnapshotBytes: 64 << 20, TimerSlack: true, LogLevel: "info", LogFormat: "auto",
+		DiskTimeout: 5 * time.Minute,
 	}
 }
 
@@ -164,6 +167,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter,
 		"`time` after which an unreachable node's replicas move to other nodes; it gets new ones when it returns; "+
 			"0: never")
+	f.DurationVar(&c.DiskTimeout, "disk-timeout", c.DiskTimeout,
+		"`time` after which the node exits if a disk operation has not returned; 0: never")
 	f.DurationVar(&c.HeartbeatInterval, "heartbeat", c.HeartbeatInterval, "`time` between a leader's heartbeats")
 	f.DurationVar(&c.ElectionTimeout, "election", c.ElectionTimeout,
 		"election timeout: minimum `time` without a leader before an election, randomized up to twice that; a "+
@@ -275,6 +280,9 @@ func (c Config) Validate() error {
 	}
 	if c.ReplaceAfter != 0 && c.ReplaceAfter < minReplaceAfter {
 		report("replace-after", "%v is neither 0 nor at least %v", c.ReplaceAfter, minReplaceAfter)
+	}
+	if c.DiskTimeout != 0 && c.DiskTimeout < minDiskTimeout {
+		report("disk-timeout", "%v is neither 0 nor at least %v", c.DiskTimeout, minDiskTimeout)
 	}
 	if c.HeartbeatInterval < minHeartbeat {
 		report("heartbeat", "%v is under %v", c.HeartbeatInterval, minHeartbeat)

@@ -43,9 +43,9 @@ type nodeSecurity struct {
 // openClusterNode opens the data directory and starts the node on it. The node closes
 // peers. ctx bounds the time for joining a cluster.
 func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Listener, by nodeSecurity, logger zerolog.Logger, m *metrics.Metrics, retired func(), fatal func(error)) (*sharding.Node, error) {
-	store, err := openStore(c.DataDir, logger, fatal)
+	store, err := openStoreWithTimeout(c.DataDir, c.DiskTimeout, logger, exitOnStall(fatal, logger))
 	if err != nil {
-		return nil, markWrongSetting(err)
+		return nil, markWrongSetting(explainStall(err))
 	}
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
 	node, err := sharding.Open(ctx, sharding.Config{
@@ -75,6 +75,13 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 }
 
 func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.PebbleStore, error) {
+	return openStoreWithTimeout(dir, 0, logger, fatal)
+}
+
+// openStoreWithTimeout opens a store that fails if a disk operation takes as long as timeout, unless that is 0.
+func openStoreWithTimeout(
+	dir string, timeout time.Duration, logger zerolog.Logger, fatal func(error),
+) (*storage.PebbleStore, error) {
 	// The store could not tell this from a directory that another process has locked.
 	if err := unix.Access(dir, unix.W_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
 		return nil, fmt.Errorf("data-dir: %s must be a directory to which this user can write: %w", dir, err)
@@ -89,6 +96,7 @@ func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.P
 	}
 	return storage.OpenPebble(storage.PebbleConfig{
 		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, Logger: logger, OnFatal: fatal,
+		StallLimit: timeout,
 	})
 }
 
@@ -117,10 +125,11 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 		}
 		return time.Time{}
 	})
-	m.AddStoreMetrics(func() (uint64, error) {
+	m.AddDiskStall(node.DiskStallTime)
+	m.AddStoreMetrics(unlessStalled(node.DiskStallTime, func() (uint64, error) {
 		disk, err := vfs.Default.GetDiskUsage(c.DataDir)
 		return disk.AvailBytes, err
-	}, c.lastBackup().read)
+	}), unlessStalled(node.DiskStallTime, c.lastBackup().read))
 	m.AddGroupMetrics(node.GroupSamples)
 	m.AddMemoryMetrics(node.MemorySample)
 	m.AddDeadlocks(node.DeadlockCount)
