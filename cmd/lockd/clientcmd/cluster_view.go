@@ -49,6 +49,11 @@ func (c *clusterCall) showStatus(ctx context.Context) error {
 			fmt.Fprintf(out, "INSECURE: %s accepts other machines without encryption or without access control; "+
 				"see --secure in lockd serve --help\n\n", v.Node)
 		}
+		for _, n := range v.Nodes {
+			if n.DiskStalled {
+				fmt.Fprintf(out, "DISK STALLED: %s waits for its disk, and counts as down\n\n", n.Name)
+			}
+		}
 		writeNodes(out, v)
 		fmt.Fprintln(out)
 		writeGroups(out, v.Groups)
@@ -83,7 +88,11 @@ func writeNodes(out io.Writer, v *api.Cluster) {
 	}
 	var rows [][]string
 	for _, n := range v.Nodes {
-		rows = append(rows, []string{n.Name, yesNo(n.Up), string(n.State), n.Role, formatNumber(has[n.Name]), formatNumber(leads[n.Name]), n.Version, n.Listen, n.PeerListen})
+		up := yesNo(n.Up)
+		if n.DiskStalled {
+			up = "STALLED"
+		}
+		rows = append(rows, []string{n.Name, up, string(n.State), n.Role, formatNumber(has[n.Name]), formatNumber(leads[n.Name]), n.Version, n.Listen, n.PeerListen})
 	}
 	writeTable(out, "NODE UP STATE ROLE REPLICAS LEADS VERSION REST PEER", rows)
 }
