@@ -21,7 +21,6 @@ import (
 	"lockd/consensus/transport"
 	"lockd/internal/pki"
 	"lockd/metrics"
-	"lockd/sharding"
 
 	"github.com/rs/zerolog"
 )
@@ -154,15 +153,11 @@ type issuedListener struct {
 	current  atomic.Pointer[tls.Config]
 }
 
-func (c Config) newIssuedListener(node *sharding.Node) (*issuedListener, error) {
+func (c Config) newIssuedListener() (*issuedListener, error) {
 	l := new(issuedListener)
 	l.clientCA.Files = []pki.NamedFile{{Setting: "client-ca", Path: c.TLS.ClientCA}}
 	l.clientCA.Use = func(files [][]byte) error {
 		config := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: restProtocols}
-		config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			own, err := node.ServedCertificate()
-			return &own, err
-		}
 		if c.TLS.ClientCA != "" {
 			if err := trustClients(config, files[0]); err != nil {
 				return err
@@ -175,11 +170,14 @@ func (c Config) newIssuedListener(node *sharding.Node) (*issuedListener, error) 
 	return l, err
 }
 
-func (l *issuedListener) config() *tls.Config {
-	return &tls.Config{
-		MinVersion:         tls.VersionTLS12,
-		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return l.current.Load(), nil },
+func (l *issuedListener) config(certificate func() (tls.Certificate, error)) *tls.Config {
+	forClient := func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		own, err := certificate()
+		config := l.current.Load().Clone()
+		config.Certificates = []tls.Certificate{own}
+		return config, err
 	}
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: forClient}
 }
 
 func (l *issuedListener) followClientCA(ctx context.Context, logger zerolog.Logger) {

@@ -16,8 +16,10 @@ import (
 
 func TestOnlyAWrongConfigurationHasItsExitStatus(t *testing.T) {
 	const wrong, mayPass = 78, cli.ExitFailed
-	used, file := t.TempDir(), writeFile(t, "no PEM")
+	// A node that finds its cluster open leaves the store to the exit of the process, so it gets its own directory.
+	used, open, file := t.TempDir(), t.TempDir(), writeFile(t, "no PEM")
 	start(t, io.Discard, "--data-dir", used).stop()
+	start(t, io.Discard, "--data-dir", open).stop()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +42,7 @@ func TestOnlyAWrongConfigurationHasItsExitStatus(t *testing.T) {
 		"--secure --client-ca=" + file:              wrong,
 		"--audit-log=" + filepath.Join(file, "log"): wrong,
 		"--data-dir=" + file:                        wrong,
-		"--data-dir=" + used + " --secure":          wrong,
+		"--data-dir=" + open + " --secure":          wrong,
 		"--data-dir=" + used + " --name=n2":         wrong,
 		"--data-dir=" + used + " --join=" + nobody:  wrong,
 		"--secure --join=" + nobody:                 wrong,

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"crypto/tls"
 	"io"
+	"net/http"
 	"os"
 	"syscall"
 	"testing"
@@ -35,4 +37,27 @@ func TestHangupReloadsCertificates(t *testing.T) {
 	if status := node.stop(); status != cli.ExitOK {
 		t.Errorf("exit status %d", status)
 	}
+}
+
+func TestHangupReloadsClientCABesideAnIssuedCertificate(t *testing.T) {
+	c, next := newCertificateTest(t), testca.New(t)
+	node := start(t, io.Discard, "--data-dir", t.TempDir(), "--secure", "--client-ca", c.config.TLS.ClientCA)
+	defer node.stop()
+	own := next.Issue(testca.Request{DNSNames: []string{"ci"}})
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{
+		InsecureSkipVerify:   true,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil },
+	}}}
+	isAccepted := func() bool {
+		resp, err := client.Head(node.url + "/healthz")
+		return err == nil && resp.Body.Close() == nil
+	}
+	if isAccepted() {
+		t.Fatal("the node accepts a certificate of an unknown CA")
+	}
+	c.write(c.config.TLS.ClientCA, c.read(next.File()))
+	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	proc.Eventually(t, time.Minute, "the node accepts the new CA", isAccepted)
 }

@@ -90,6 +90,13 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err != nil {
 		return markWrongCertificate(err)
 	}
+	issuedListener, err := c.newIssuedListener()
+	if err != nil {
+		return markWrongCertificate(err)
+	}
+	if certificate == nil && c.TLS.ClientCA != "" {
+		background.Go(func() { issuedListener.followClientCA(ctx, logger) })
+	}
 	clients, err := listenForClients(c, files.clientConns, logger)
 	if err != nil {
 		return err
@@ -125,14 +132,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	}
 	registerMetrics(registry, m, c, node, exposed)
 	servers, restAPI := newClientServers(c, clients, exposed, node, auditLog, logger, m, registry)
-	issuedListener, err := c.newIssuedListener(node)
-	if err != nil {
-		return markWrongCertificate(err)
-	}
-	if certificate == nil && c.TLS.ClientCA != "" {
-		background.Go(func() { issuedListener.followClientCA(ctx, logger) })
-	}
-	issued := issuedListener.config()
+	issued := issuedListener.config(node.ServedCertificate)
 	secure := func(l net.Listener) net.Listener { return tls.NewListener(l, issued) }
 	switch {
 	case certificate != nil:
