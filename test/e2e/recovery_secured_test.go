@@ -117,8 +117,8 @@ func TestRecoveriesOfASecuredCluster(t *testing.T) {
 	s.rest["new1"], s.peer["new1"] = s.rest[members[0]], s.peer[members[0]]
 	s.start("new1", "ca.pem", "")
 	s.await("job run --no-wait jobs/after-restore -- true")
-	s.serve(members[1], "--log-level debug") // it dials the new node
-	s.await("grep -E 'tls: |x509: ' " + members[1] + ".log")
+	s.serve(members[1], "") // it dials the new node
+	s.await("grep 'refused a process at the peer address' new1.log")
 	s.join("new2", "new1")
 	s.awaitMembers(groups, "new1", "new2")
 	s.kill(members[1], "new1", "new2")
