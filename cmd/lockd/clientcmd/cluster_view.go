@@ -92,7 +92,10 @@ func writeNodes(out io.Writer, v *api.Cluster) {
 		if n.DiskStalled {
 			up = "STALLED"
 		}
-		rows = append(rows, []string{n.Name, up, string(n.State), n.Role, formatNumber(has[n.Name]), formatNumber(leads[n.Name]), n.Version, n.Listen, n.PeerListen})
+		rows = append(rows, []string{
+			n.Name, up, string(n.State), n.Role, formatNumber(has[n.Name]), formatNumber(leads[n.Name]),
+			n.Version, n.Listen, n.PeerListen,
+		})
 	}
 	writeTable(out, "NODE UP STATE ROLE REPLICAS LEADS VERSION REST PEER", rows)
 }

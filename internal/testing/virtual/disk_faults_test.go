@@ -31,7 +31,8 @@ func TestElectionOnSlowDisks(t *testing.T) {
 				c.awaitCondition(time.Minute, "a grant", func() bool {
 					attempt++
 					lock := lockName("alpha", fmt.Sprint("lock-", attempt))
-					return client.acquireLock(t.Context(), others[0], lock, "", requestBody{"ttl": "1m"}).StatusCode == 200
+					got := client.acquireLock(t.Context(), others[0], lock, "", requestBody{"ttl": "1m"})
+					return got.StatusCode == 200
 				})
 			})
 		})
