@@ -18,7 +18,9 @@ func TestLeadersAreBalanced(t *testing.T) {
 		groups []ledGroup
 		want   []leaderTransfer
 	}{
-		"one more is even":           {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3), group(4, 3, 1, 2)}, nil},
+		"one more is even": {
+			[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3), group(4, 3, 1, 2)}, nil,
+		},
 		"two more":                   {[]ledGroup{group(1, 1, 2, 3), group(2, 1, 2, 3), group(3, 2, 1, 3)}, []leaderTransfer{{1, 3}}},
 		"the only one to get it":     {[]ledGroup{group(1, 1, 2), group(2, 1, 2), group(3, 1, 2)}, []leaderTransfer{{1, 2}}},
 		"the others have not it all": {[]ledGroup{group(1, 1), group(2, 1)}, nil},

@@ -166,11 +166,15 @@ func ChangesReplicas(c *shardpb.Change) bool {
 // requested.
 func (w *worker) startChange(c *shardpb.Change) {
 	if r := w.system.changeRefusal(c); r != nil {
-		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_FAILED, Detail: r.Refused})
+		w.proposeChangeState(&shardpb.SetChangeState{
+			Change: c.Id, State: shardpb.ChangeState_CHANGE_FAILED, Detail: r.Refused,
+		})
 		return
 	}
 	if ChangesReplicas(c) {
-		w.proposeChangeState(&shardpb.SetChangeState{Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING, Total: w.countReplicaSteps(c)})
+		w.proposeChangeState(&shardpb.SetChangeState{
+			Change: c.Id, State: shardpb.ChangeState_CHANGE_RUNNING, Total: w.countReplicaSteps(c),
+		})
 		return
 	}
 	queryGroups(w, countQueries(w.system.ring.MovesTo(targetRing(w.system.State, c), math.MaxInt)),
@@ -260,7 +264,8 @@ func (w *worker) advanceGroupChange(c *shardpb.Change) {
 	}
 	for _, g := range w.system.State.Groups {
 		if removesGroup(c, g.Group) {
-			w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_DropGroup{DropGroup: &shardpb.DropGroup{Group: g.Group}}})
+			drop := &shardpb.DropGroup{Group: g.Group}
+			w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_DropGroup{DropGroup: drop}})
 			return
 		}
 	}

@@ -114,7 +114,9 @@ func (w *worker) endLostLeases() {
 	if v.pauseNumber != p.Number {
 		*v = lostLeasesProgress{pauseNumber: p.Number}
 	}
-	next := find(w.system.State.Groups, func(g *shardpb.Group) bool { return g.Group != p.Group && !slices.Contains(v.endedGroups, g.Group) })
+	next := find(w.system.State.Groups, func(g *shardpb.Group) bool {
+		return g.Group != p.Group && !slices.Contains(v.endedGroups, g.Group)
+	})
 	if next == nil {
 		w.proposeCommand(newPauseCommand(&shardpb.ShortenGrantPause{Number: p.Number, LeftMs: p.LeftMs, Begins: true}))
 		return
@@ -122,7 +124,8 @@ func (w *worker) endLostLeases() {
 	cmd := &leasepb.Command{AtUnixMs: w.system.requests.WallClock().UnixMilli(), Op: &leasepb.Command_EndLostLeases{
 		EndLostLeases: &leasepb.EndLostLeases{Ranges: p.Ranges, LockDelayMs: p.LeftMs},
 	}}
-	askGroupLeader(w, consensus.GroupID(next.Group), &routing.Message{Command: cmd}, w.stepTimeout(), func(_ *leasepb.Result, err error) {
+	m := &routing.Message{Command: cmd}
+	askGroupLeader(w, consensus.GroupID(next.Group), m, w.stepTimeout(), func(_ *leasepb.Result, err error) {
 		if err != nil {
 			v.retryAt = w.now + lostLeasesRetryPause
 			return

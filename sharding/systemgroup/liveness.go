@@ -23,8 +23,9 @@ const (
 // Every node has a replica of that group. A new leader begins anew: it does not count the time
 // in which nobody led.
 type liveness struct {
-	scaled                    func(time.Duration) time.Duration // adapts a duration to the election timeout
-	observeAt                 time.Duration                     // when to look next; nothing is known before the first time
+	scaled func(time.Duration) time.Duration // adapts a duration to the election timeout
+
+	observeAt                 time.Duration // when to look next; nothing is known before the first time
 	isKnown                   bool
 	silentSince, answersSince map[uint64]time.Duration
 	hasAnswered               map[uint64]bool

@@ -70,7 +70,8 @@ func (r *rangeMover) advanceMove(m *shardpb.Move) {
 		r.transferRanges(m, which)
 	case shardpb.MoveState_MOVE_COMMITTED:
 		if !v.targetActive {
-			r.applyMoveStep(to, &leasepb.Command{Op: &leasepb.Command_Activate{Activate: &leasepb.Activate{Move: which, ChunkCount: m.ChunkCount, Checksum: m.Checksum}}},
+			activate := &leasepb.Activate{Move: which, ChunkCount: m.ChunkCount, Checksum: m.Checksum}
+			r.applyMoveStep(to, &leasepb.Command{Op: &leasepb.Command_Activate{Activate: activate}},
 				func() { v.targetActive = true })
 			return
 		}
@@ -98,11 +99,16 @@ func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
 		if v.lastStepAt == 0 {
 			v.lastStepAt = max(r.now, 1)
 		}
-		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: which}}}, func() { v.sourceFrozen = true })
+		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: which}}},
+			func() { v.sourceFrozen = true })
 	case v.allStaged:
-		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED, ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum})
+		r.proposeEndMove(&shardpb.EndMove{
+			Number: m.Number, State: shardpb.MoveState_MOVE_COMMITTED,
+			ChunkCount: v.fetchedChunk.ChunkCount, Checksum: v.fetchedChunk.Checksum,
+		})
 	case v.fetchedChunk == nil:
-		askOrRetry(&r.worker, from, &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}, r.remainingStepTime(), func(p *shardpb.ExportedChunk) {
+		query := &routing.Message{Query: &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: v.nextChunkSeq}}
+		askOrRetry(&r.worker, from, query, r.remainingStepTime(), func(p *shardpb.ExportedChunk) {
 			if p.ChunkCount == 0 {
 				r.retryLater()
 				return

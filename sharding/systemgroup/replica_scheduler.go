@@ -350,7 +350,8 @@ func (j *replicaJob) changeVoters(g *shardpb.Group, m *shardpb.Members, voters [
 			continue
 		}
 		known := j.system.findNode(n)
-		takesVoteFromUp = takesVoteFromUp || slices.Contains(m.CaughtUp, n) && IsLeaderEligible(known) && pendingRemoval(j.system.State, known) == nil
+		stays := IsLeaderEligible(known) && pendingRemoval(j.system.State, known) == nil
+		takesVoteFromUp = takesVoteFromUp || slices.Contains(m.CaughtUp, n) && stays
 		if n != m.Leader { // R21
 			change.Remove = append(change.Remove, consensus.NodeID(n))
 		}
@@ -445,5 +446,6 @@ func (w *worker) finishNodeChange(c *shardpb.Change) {
 }
 
 func (w *worker) proposeRetirement(node uint64, gone bool) {
-	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RetireNode{RetireNode: &shardpb.RetireNode{Node: node, Forget: gone}}})
+	retire := &shardpb.RetireNode{Node: node, Forget: gone}
+	w.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RetireNode{RetireNode: retire}})
 }
