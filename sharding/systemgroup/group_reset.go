@@ -106,9 +106,12 @@ type lostLeasesProgress struct {
 
 // endLostLeases asks the next group to end its lost leases. When all have done so, the time of the
 // pause begins.
+//
+// It first waits until all moves are closed, and openMove refuses new ones. A lease in a frozen or staged range is in
+// neither group's records: it would be missed, and be renewed later without the lock that it has lost (S1).
 func (w *worker) endLostLeases() {
 	p, v := w.system.waitingPause(), &w.lostLeasesProgress
-	if p == nil || !w.isDue(v.retryAt) {
+	if p == nil || len(w.system.State.Moves) > 0 || !w.isDue(v.retryAt) {
 		return
 	}
 	if v.pauseNumber != p.Number {

@@ -1,12 +1,15 @@
 package systemgroup
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"lockd/consensus"
+	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -96,6 +99,55 @@ func TestClosedTimeBeginsWhenLostLeasesHaveEnded(t *testing.T) {
 	asked := slices.DeleteFunc(slices.Clone(c.seen), func(what string) bool { return !strings.Contains(what, "EndLostLeases") })
 	if len(asked) != 2 {
 		t.Errorf("the groups got %v", asked)
+	}
+}
+
+// A group is reset at each step of moves between the others. When its successor opens, no lease that had a lock in it
+// is alive, not even one that was on its way to another group (S1).
+func TestResetEndsLeasesThatAreMoving(t *testing.T) {
+	const lostNamespace = "shared"
+	resetsDuringMoves := 0
+	for strikeAt := 1; strikeAt <= 40; strikeAt++ {
+		c := newRealm(t, 1, "n1", "n2", "n3")
+		var leases []lease.ID
+		for i := range 60 {
+			home := fmt.Sprint("ns-", i)
+			id, cmd := lease.NewID(home, [12]byte{byte(i)}), oneShot(home, "x", realmTTL, 0)
+			acquire := cmd.GetAcquire()
+			acquire.Lease, acquire.Attempt = id[:], &leasepb.Attempt{Boot: 9, Id: uint64(i + 1), SendCount: 1}
+			acquire.Locks = append(acquire.Locks, &leasepb.LockRequest{Namespace: lostNamespace, Lock: home, Permits: 1})
+			if r := c.command(1, cmd); r.Code != leasepb.Code_OK {
+				t.Fatal(r)
+			}
+			leases = append(leases, id)
+		}
+		c.ask(addGroupsChange(2))
+
+		step := 0
+		c.each = func() {
+			if step++; step != strikeAt {
+				return
+			}
+			lost := c.sys.ring.GroupForHash(lease.HashNamespace(lostNamespace))
+			if a := c.entry(queueing(resetChange(uint64(lost), "n2"))).(*shardpb.SystemApplied); a.Refused != "" {
+				t.Fatalf("step %d: %s", step, a.Refused)
+			}
+			delete(c.shards, lost)
+			c.fails = func(id consensus.GroupID, _ routing.Question) (bool, bool) { return id == lost, false }
+			resetsDuringMoves += min(len(c.sys.State.Moves), 1)
+		}
+		c.ask(addGroupsChange(2))
+		c.runUntil(time.Minute, c.isOpen)
+		for group, shard := range c.shards {
+			for _, id := range leases {
+				if _, isAlive := shard.State.Lease(id); isAlive {
+					t.Fatalf("reset at step %d: lease %v lives on in group %d without its lock", strikeAt, id, group)
+				}
+			}
+		}
+	}
+	if resetsDuringMoves < 10 {
+		t.Errorf("only %d resets during a move: the test exercised too little", resetsDuringMoves)
 	}
 }
 
