@@ -115,7 +115,8 @@ func TestResetEndsLeasesThatAreMoving(t *testing.T) {
 			id, cmd := lease.NewID(home, [12]byte{byte(i)}), oneShot(home, "x", realmTTL, 0)
 			acquire := cmd.GetAcquire()
 			acquire.Lease, acquire.Attempt = id[:], &leasepb.Attempt{Boot: 9, Id: uint64(i + 1), SendCount: 1}
-			acquire.Locks = append(acquire.Locks, &leasepb.LockRequest{Namespace: lostNamespace, Lock: home, Permits: 1})
+			remote := &leasepb.LockRequest{Namespace: lostNamespace, Lock: home, Permits: 1}
+			acquire.Locks = append(acquire.Locks, remote)
 			if r := c.command(1, cmd); r.Code != leasepb.Code_OK {
 				t.Fatal(r)
 			}
