@@ -94,7 +94,23 @@ func (r *Replica) isStalledAlone(now time.Duration) bool {
 		return false
 	}
 	best, match := r.mostAdvancedVoter()
-	return best != 0 && r.isRecentlyActive(now, best) && match >= r.durability.durableIndex
+	return best != 0 && r.isRecentlyActive(now, best) && match >= r.durability.durableIndex && r.canOthersElect(now)
+}
+
+// canOthersElect reports whether the other voters with working disks are a quorum. A vote needs a
+// write, so without them a hand-over would leave the group with no leader to renew its leases.
+func (r *Replica) canOthersElect(now time.Duration) bool {
+	hasMajority := func(voters []uint64) bool {
+		working := 0
+		for _, id := range voters {
+			if id != r.id && r.isRecentlyActive(now, id) {
+				working++
+			}
+		}
+		return working > len(voters)/2
+	}
+	members := &r.members.confState
+	return hasMajority(members.Voters) && (!r.isJoint() || hasMajority(members.VotersOutgoing))
 }
 
 // mostAdvancedVoter returns the voter with the longest log among those that respond and have a

@@ -41,14 +41,36 @@ func TestStalledFollowerCountsAsDown(t *testing.T) {
 }
 
 func TestStalledLeaderOfAnIdleGroupStepsAside(t *testing.T) {
-	n := newTestNet(t, 3)
+	n := newTestNet(t, 5)
 	n.elect(1)
-	n.stallDisks(diskStalledAfter, 1, 3)
+	n.nodes[1].slow, n.nodes[5].slow = true, true
+	n.stallDisks(diskStalledAfter, 1, 5)
 	n.runTicks(1)
 	n.stallDisks(time.Minute, 1)
 	n.runTicks(2)
-	if n.nodes[2].sm.leads == 0 {
-		t.Error("the only node with a working disk does not lead")
+	if n.nodes[2].sm.leads+n.nodes[3].sm.leads+n.nodes[4].sm.leads == 0 {
+		t.Error("no node with a working disk leads")
+	}
+}
+
+// Node 2 has a working disk, but would get no durable vote besides its own.
+func TestStalledLeaderStaysIfNoSuccessorCanBeElected(t *testing.T) {
+	for name, disable := range map[string]func(*testNet){
+		"node 3 has stalled": func(n *testNet) { n.nodes[3].slow = true; n.stallDisks(time.Minute, 3) },
+		"node 3 is down":     func(n *testNet) { n.drop = isolate(3) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNet(t, 3)
+			n.elect(1)
+			disable(n)
+			n.runTicks(2 * testElection)
+			n.nodes[1].slow = true
+			n.stallDisks(time.Minute, 1)
+			n.runTicks(4 * testElection)
+			q := n.query(1, "a")
+			n.deliver()
+			q.want(t, "query", false)
+		})
 	}
 }
 
