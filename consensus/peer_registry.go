@@ -132,13 +132,15 @@ func (r *PeerRegistry) AcceptPeer(now time.Duration, h transport.Hello) (changed
 	if changed, err = r.checkIdentity(now, h); err != nil {
 		return changed, err
 	}
+	// The address counts even if the check fails, which may last until this node has dialed the peer.
+	changed = r.useAddress(h) || changed
 	if err := r.checkOwnCommits(h); err != nil {
 		return changed, err
 	}
 	if r.identity.ClusterID == "" && h.ClusterID != "" {
 		r.heardClusterID = h.ClusterID
 	}
-	return r.useAddress(h) || changed, nil
+	return changed, nil
 }
 
 // locatePeer takes the address of a process that was met by chance, if it is a member. changed is

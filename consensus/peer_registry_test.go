@@ -440,3 +440,23 @@ func TestOnlyMembersAreLocated(t *testing.T) {
 		t.Errorf("%v, %v, %v", changed, err, r.Members())
 	}
 }
+
+// A peer of an earlier release cannot confirm or withdraw its report of lost commits with its first greeting, and
+// gets no further. Only a connection to its current address settles the matter.
+func TestReporterOfLostCommitsIsDialedAtItsNewAddress(t *testing.T) {
+	members := map[NodeID]Peer{1: {Name: "n1", Addr: "old"}, 2: {Name: "n2"}}
+	r, err := OpenPeerRegistry(memstore.New(), "n2", 2, 20, "c", members, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := transport.Hello{ClusterID: "c", Name: "n1", Node: 1, Boot: 1, StoreID: "x", HeardCommit: 99, HeardBoot: 7}
+	var lost *LostCommitsError
+	if _, err := r.AcceptPeer(0, h); !errors.As(err, &lost) {
+		t.Fatal(err)
+	}
+	h.PeerListen, h.MayBeMisdirected = "new", true
+	changed, err := r.AcceptPeer(0, h)
+	if addr := r.Members()[1].Addr; !changed || addr != "new" || !errors.Is(err, transport.ErrNotKnownYet) {
+		t.Errorf("address %q, changed: %v, error: %v", addr, changed, err)
+	}
+}
