@@ -10,11 +10,15 @@ import (
 
 // VerifySnapshot checks that r has one snapshot and nothing else: its format, the size and number of its records, and
 // its checksum. Unlike DecodeSnapshot, it keeps only one record in memory, and does not look into it.
-func VerifySnapshot(r io.Reader) error {
+//
+// openMoves counts the frozen and staged ranges. Once decoded, each can take thousands of times its size in r.
+func VerifySnapshot(r io.Reader) (openMoves int, err error) {
 	c := &snapshotCodec{input: bufio.NewReaderSize(r, 64<<10), isReading: true, hash: xxhash.New()}
 	c.readHeader()
-	for c.readRecord(); c.err == nil && c.kind != 0; {
-		c.readRecord()
+	for c.readRecord(); c.err == nil && c.kind != 0; c.readRecord() {
+		if c.kind == recordFrozenRange || c.kind == recordStagedRange {
+			openMoves++
+		}
 	}
 	if c.err == nil {
 		c.readTrailer()
@@ -27,7 +31,7 @@ func VerifySnapshot(r io.Reader) error {
 		}
 	}
 	if c.err != nil {
-		return fmt.Errorf("verify snapshot: record %d: %w", c.recordCount, c.err)
+		return 0, fmt.Errorf("verify snapshot: record %d: %w", c.recordCount, c.err)
 	}
-	return nil
+	return openMoves, nil
 }

@@ -25,6 +25,9 @@ const (
 	maxBackupGroups = 2 * api.MaxGroups
 	// maxDirectoryBytes bounds the list of files, in which a group takes about 60 bytes.
 	maxDirectoryBytes = 1 << 20
+	// spareOpenMoves is how many open moves all groups may have together, besides one each. A group takes part in one
+	// move at a time (R23).
+	spareOpenMoves = 256
 )
 
 // backupArchive is an archive whose list of files has been read.
@@ -128,12 +131,23 @@ func (a *backupArchive) check(ctx context.Context) (m backupManifest, err error)
 	case len(slices.Compact(slices.Sorted(slices.Values(m.Groups)))) < len(m.Groups):
 		return m, errors.New(manifestName + ": a group is listed twice")
 	}
-	for _, g := range m.Groups {
-		if err := a.readFile(ctx, groupEntryName(g), lease.VerifySnapshot); err != nil {
-			return m, err
+	return m, a.checkSnapshots(ctx, m.Groups)
+}
+
+func (a *backupArchive) checkSnapshots(ctx context.Context, groups []uint64) error {
+	openMoves, limit := 0, len(groups)+spareOpenMoves
+	for _, g := range groups {
+		if err := a.readFile(ctx, groupEntryName(g), func(r io.Reader) error {
+			count, err := lease.VerifySnapshot(r)
+			if openMoves += count; openMoves > limit {
+				return fmt.Errorf("%d open moves exceed the limit of %d", openMoves, limit)
+			}
+			return err
+		}); err != nil {
+			return err
 		}
 	}
-	return m, nil
+	return nil
 }
 
 // readFile passes a file of the archive to read. Package zip verifies the checksum when read reaches the end.

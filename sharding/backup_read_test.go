@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cespare/xxhash/v2"
+
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/sharding/shardpb"
@@ -56,6 +58,10 @@ func TestOversizedBackupIsRefusedInLittleMemory(t *testing.T) {
 	encoded := func(text string) string { return `"` + base64.StdEncoding.EncodeToString([]byte(text)) + `"` }
 	manifest := func(fields string) []string { return []string{manifestName, `{"format":1,` + fields + `}`} }
 	group := func(content string) []string { return append(manifest(`"groups":[1]`), "groups/1", content) }
+	// Each frozen range has 11 bytes here, and a table of 32 KiB in memory.
+	const moves, frozenRange = 10_000, "\x03\x0d\x01\x01" + "\x04\x11\x00\x00\x01" + "\x01\x10"
+	manyMoves := binary.BigEndian.AppendUint64([]byte(header+strings.Repeat(frozenRange, moves)+"\x00"), 3*moves)
+	manyMoves = binary.BigEndian.AppendUint64(manyMoves, xxhash.Sum64(manyMoves))
 	var manyFiles []string
 	for i := range 1100 {
 		manyFiles = append(manyFiles, fmt.Sprintf("%01000d", i), "")
@@ -83,6 +89,7 @@ func TestOversizedBackupIsRefusedInLittleMemory(t *testing.T) {
 		{"a large record", group(header + record(large)), 0, "too large"},
 		{"records without an end", group(header + strings.Repeat(record(1000), large/1000)), 0, "unexpected EOF"},
 		{"data after a snapshot", group(snapshot + strings.Repeat("\x00", large)), 0, "data after the end"},
+		{"many moves", group(string(manyMoves)), 0, "open moves"},
 		{"more than the memory", group(strings.Repeat("\x00", 2<<20)), 1 << 20, "unpacks to more than 1 MiB"},
 	} {
 		archive := bytes.NewReader(zipOf(t, c.files...))
@@ -138,5 +145,14 @@ func TestInterruptedRestoreDoesNotBlameTheBackup(t *testing.T) {
 	archive := bytes.NewReader(zipOf(t, manifestName, "{}"))
 	if _, err := PlanRestore(ctx, archive, archive.Size(), RestoreOptions{}); !errors.Is(err, context.Canceled) {
 		t.Error(err)
+	}
+}
+
+func TestBackupWithAMalformedTokenIsRefused(t *testing.T) {
+	tokens := []*shardpb.AccessToken{{Id: "t1", Hash: []byte("short")}}
+	m := backupManifest{ArchiveFormat: securedFormat, Access: shardpb.MustMarshal(&shardpb.Access{Tokens: tokens})}
+	plan := &RestorePlan{manifest: m}
+	if err := plan.decodeAccess(); err == nil || !strings.Contains(err.Error(), `"t1"`) {
+		t.Errorf("got %v, want an error that names the token", err)
 	}
 }

@@ -157,6 +157,11 @@ func (p *RestorePlan) decodeAccess() error {
 	if err := proto.Unmarshal(p.manifest.Access, p.access); err != nil {
 		return fmt.Errorf("the tokens and rules of the backup: %w", err)
 	}
+	for _, t := range p.access.Tokens {
+		if len(t.Hash) != len(access.SecretHash{}) {
+			return fmt.Errorf("the token %q of the backup has no valid hash", t.Id)
+		}
+	}
 	return nil
 }
 
