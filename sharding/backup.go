@@ -48,6 +48,8 @@ type backupManifest struct {
 	RestoredSecrets map[uint64]restoredSecret `json:"restored_secrets,omitempty"`
 
 	Groups []uint64 `json:"groups"`
+	// Replicas is the cluster's replication factor. Earlier releases neither write nor read it.
+	Replicas int `json:"replicas,omitempty"`
 	// Access has the tokens and rules, as an encoded shardpb.Access.
 	Access []byte `json:"access,omitempty"`
 	// LongestTTLMillis bounds the TTLs of all leases up to the backup.
@@ -97,6 +99,7 @@ func (b *clusterBackup) takeSnapshots() error {
 	t := b.core.Topology()
 	b.snapshotAttempt++
 	b.manifest = backupManifest{ArchiveFormat: backupFormat, ClusterID: t.ClusterID, TakenAt: b.core.WallClock().UTC(), LongestTTLMillis: longestPossibleTTL(t).Milliseconds()}
+	b.manifest.Replicas = t.ReplicationFactor
 	b.manifest.setLeaseKeys(t.LeaseKeys)
 	if t.Access != nil {
 		b.manifest.ArchiveFormat, b.manifest.Access = securedFormat, shardpb.MustMarshal(t.Access)

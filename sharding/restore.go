@@ -52,6 +52,9 @@ type RestoreSummary struct {
 	CACertificate []byte
 	// KeepsClientTrust reports whether clients that trust the earlier cluster's CA accept the new one.
 	KeepsClientTrust bool
+	// SourceGroups and SourceReplicas are the earlier cluster's number of data groups and its replication factor.
+	// SourceReplicas is 0 if the backup does not record it.
+	SourceGroups, SourceReplicas int
 }
 
 // RestoreOptions are the choices of an operator who restores a cluster.
@@ -146,6 +149,7 @@ func PlanRestore(ctx context.Context, from io.ReaderAt, size int64, o RestoreOpt
 	}
 	plan := &RestorePlan{manifest: m, state: all, options: o, source: source}
 	plan.summary.LongestTTL = longestTTL(all)
+	plan.summary.SourceGroups, plan.summary.SourceReplicas = len(m.Groups), m.Replicas
 	return plan, plan.decodeAccess()
 }
 
@@ -190,6 +194,7 @@ func (p *RestorePlan) Write(
 		FencedLeases: countFencedLeases(all), Counter: all.Counter(), LongestTTL: p.summary.LongestTTL,
 		AheadOfClockUntil: p.source.aheadUntil(all.Counter()),
 	}
+	got.SourceGroups, got.SourceReplicas = p.summary.SourceGroups, p.summary.SourceReplicas
 	if o.LeaseKeyGrace != 0 {
 		got.LeaseKeyGrace = max(o.LeaseKeyGrace, ttl)
 	}
@@ -426,6 +431,7 @@ func readSurvivors(from []DataDir, source counterSource) (*survivingCluster, err
 	}
 	c.mayLackEntries = !newest[routing.SystemGroup].HasMajority(nodes[routing.SystemGroup])
 	delete(newest, routing.SystemGroup)
+	c.summary.SourceGroups, c.summary.SourceReplicas = len(system.DataGroups), system.ReplicationFactor
 	c.manifest.setLeaseKeys(system.LeaseKeys)
 	c.manifest.LongestTTLMillis = system.LongestTTL.Milliseconds()
 	if system.Access != nil {

@@ -29,6 +29,8 @@ type restoreOptions struct {
 	backupPath string
 	dataDirs   []string
 	sharding.SurvivorsOptions
+	// hasGroups and hasReplicas report whether a flag, a variable or the file has set them.
+	hasGroups, hasReplicas bool
 }
 
 const (
@@ -60,6 +62,8 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		"highest fencing `token` that any client has seen; needed only if the clock is wrong, or was wrong during "+
 			"an earlier restore or reset", r.setLastToken)
 	r.config.bindFlags(f) // so that restore and serve can use the same configuration file
+	noteWhenSet(f.Lookup("groups"), &r.hasGroups)
+	noteWhenSet(f.Lookup("replicas"), &r.hasReplicas)
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true
 	}
@@ -106,6 +110,7 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	r.printLeaseRules(stdout, restored.RestoreSummary)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
+	r.warnOfChangedLayout(stdout, restored.RestoreSummary)
 	err = r.reportAccess(stdout, restored.RestoreSummary)
 	r.printNextSteps(stdout, restored.RestoreSummary)
 	return err
