@@ -186,3 +186,13 @@ groups:
           summary: "The disk of lockd node {{ $labels.instance }} is almost full"
           description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node exits when the disk is full."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskfull"
+
+      # A node at its limit has room for a moment whenever locks are released, which must not reset the alert.
+      - alert: LockdMemoryBudgetFull
+        expr: max_over_time(lockd_node_budget_full[2m]) == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "The memory budget of lockd node {{ $labels.instance }} is used up"
+          description: "{{ $labels.instance }} has reached --max-node-bytes. Its larger groups refuse new locks and leases."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdmemorybudgetfull"

@@ -275,3 +275,18 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdDiskFull",alertstate="firing",instance="n1",severity="ticket"}', value: 1}
+
+  - name: memory budgets that are full with a gap, full for a minute, and never full
+    interval: 15s
+    input_series:
+      - *target
+      - {series: 'lockd_node_budget_full{instance="n1"}', values: "1x12 0x2 1x24"}
+      - {series: 'lockd_node_budget_full{instance="n2"}', values: "1x4 0x35"}
+      - {series: 'lockd_node_budget_full{instance="n3"}', values: "0x40"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdMemoryBudgetFull",alertstate="firing",instance="n1",severity="page"}', value: 1}

@@ -120,7 +120,7 @@ func (s *State) refuseIfFull() *leasepb.Result {
 		return nil
 	}
 	if node := s.scratch.command.GetFullNode(); node != "" {
-		const reason = "node %s has reached max-node-bytes; release locks, add nodes, or raise that limit"
+		const reason = "node %s has reached max-node-bytes; release locks, or raise that limit and restart the node"
 		return refuseWith(s.groupFullCode(), fmt.Sprintf(reason, node))
 	}
 	return refuseWith(s.groupFullCode(), fmt.Sprintf("its records have %d MiB, the most that is allowed; release locks, add groups to the cluster, or raise max-group-bytes", most>>20))
