@@ -266,6 +266,17 @@ func TestClusterAnswersPrograms(t *testing.T) {
 	}
 }
 
+// The plan takes the replica of group 3 off n2, and that of the system group does not count.
+func TestDrainPlanCountsOnlyDataGroupsThatStay(t *testing.T) {
+	serveCluster(t, new(fakeCluster))
+	for node, stays := range map[string]bool{"n1": true, "n2": false} {
+		out := mustRun(t, "cluster", "drain", node, "--dry-run")
+		if strings.Contains(out, "1 of the data groups on "+node+" would stay") != stays {
+			t.Errorf("%s:\n%s", node, out)
+		}
+	}
+}
+
 func TestClusterRequestsChanges(t *testing.T) {
 	for line, want := range map[string]api.ChangeRequest{
 		"remove n3":         removal,
@@ -291,6 +302,9 @@ func TestClusterRequestsChanges(t *testing.T) {
 				"GROUP  REPLICA  NODE\n3      add      n1\n3      remove   n2\n\nGROUP  LEADER  NEXT\n2      n1      n2\n"
 			if want.Kind == api.UndrainNode {
 				plan = "nothing would move\n"
+			}
+			if want.Kind == api.DrainNode {
+				plan += "\n1 of the data groups on n3 would stay, because no other node can take them\n"
 			}
 			if stdout != plan {
 				t.Errorf("plan:\n%s\nwant:\n%s", stdout, plan)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,11 +23,40 @@ func (c *clusterCall) removeNode(ctx context.Context) error {
 }
 
 func (c *clusterCall) drainNode(ctx context.Context) error {
-	method := http.MethodPost
-	if c.undo {
-		method = http.MethodDelete
+	path := nodeURLPath(c.Args[0]) + "/drain"
+	switch {
+	case c.undo:
+		return c.submitChange(ctx, http.MethodDelete, path, nil)
+	case c.dryRun && c.output != "json":
+		return c.showDrainPlan(ctx, c.Args[0], path)
 	}
-	return c.submitChange(ctx, method, nodeURLPath(c.Args[0])+"/drain", nil)
+	return c.submitChange(ctx, http.MethodPost, path, nil)
+}
+
+// showDrainPlan prints the plan of a drain, and what would stay on the node: a plan lists only what moves.
+func (c *clusterCall) showDrainPlan(ctx context.Context, node, path string) error {
+	var plan api.Plan
+	if _, err := c.ask(ctx, client.Request{Method: http.MethodPost, Path: c.withChangeQuery(path)}, &plan); err != nil {
+		return err
+	}
+	var cluster api.Cluster
+	if err := c.read(ctx, "/v1/cluster", &cluster); err != nil {
+		return err
+	}
+	writePlan(c.Stdout, &plan)
+	kept := 0
+	for _, g := range cluster.Groups {
+		hasReplica := slices.Contains(g.Replicas, node) || slices.Contains(g.Learners, node)
+		moves := slices.Contains(plan.Replicas, api.PlannedReplica{Group: g.ID, Node: node, Action: api.RemoveReplica})
+		if g.ID != 0 && hasReplica && !moves {
+			kept++
+		}
+	}
+	if kept > 0 {
+		fmt.Fprintf(c.Stdout, "\n%d of the data groups on %s would stay, because no other node can take them\n",
+			kept, cli.SanitizeText(node))
+	}
+	return nil
 }
 
 func nodeURLPath(name string) string { return "/v1/cluster/nodes/" + url.PathEscape(name) }
@@ -73,9 +103,8 @@ func (c *clusterCall) transferLeadership(ctx context.Context, group uint64) erro
 	return show(ctx, &c.call, r, func(out io.Writer, _ *api.GroupLeader) { fmt.Fprintf(out, "%s leads group %d\n", node, group) })
 }
 
-// submitChange requests a change and waits until it ends. With --dry-run it only prints
-// the plan.
-func (c *clusterCall) submitChange(ctx context.Context, method, path string, body any) error {
+// withChangeQuery adds --dry-run and --force to the path of a change.
+func (c *clusterCall) withChangeQuery(path string) string {
 	query := url.Values{}
 	for name, isSet := range map[string]bool{"dry_run": c.dryRun, "force": c.force} {
 		if isSet {
@@ -85,7 +114,13 @@ func (c *clusterCall) submitChange(ctx context.Context, method, path string, bod
 	if encoded := query.Encode(); encoded != "" {
 		path += "?" + encoded
 	}
-	r := client.Request{Method: method, Path: path, Body: body}
+	return path
+}
+
+// submitChange requests a change and waits until it ends. With --dry-run it only prints
+// the plan.
+func (c *clusterCall) submitChange(ctx context.Context, method, path string, body any) error {
+	r := client.Request{Method: method, Path: c.withChangeQuery(path), Body: body}
 	var others []string
 	if !c.dryRun {
 		r.IdempotencyKey = rand.Text()
