@@ -62,6 +62,9 @@ type acquisition struct {
 	nodeErrs    nodeFailures
 
 	hasHintFailed bool // then the call uses only configured nodes
+
+	mayBeQueued   bool // a request may have had an effect
+	closedAnswers int  // in a row: see isClosedThroughout
 }
 
 // acquireAnswer is the answer to one request.
@@ -131,6 +134,7 @@ func (a *acquisition) run() (*Lock, error) {
 			a.sendRequest()
 		case answer := <-a.answers:
 			a.wasReached = a.wasReached || !errors.As(answer.err, new(unsentError))
+			a.countClosedAnswers(answer.err)
 			if answer.key != a.key {
 				continue // of a key that was given up
 			}
@@ -184,6 +188,13 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		}
 		return nil, a.giveUp(a.refusal)
 	}
+	if a.closedAnswers > 0 && len(a.openNodes) == 0 {
+		// One node may be behind the others, so each gets its turn, without the pause that it asks for.
+		if a.closedAnswers >= len(a.client.nodes.named) {
+			return nil, err
+		}
+		err = nil
+	}
 	hasWaited := now-answer.sentAt > callTimeout
 	switch open := len(a.openNodes); {
 	case isHeld && open > 0, hasWaited && open > 1:
@@ -196,6 +207,31 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	a.failures++
 	a.nextRequest.Reset(a.client.pauseAfter(a.failures, err))
 	return nil, nil
+}
+
+// countClosedAnswers updates closedAnswers. It stays 0 once a request may have had an effect, because the call must
+// then end through giveUp, which looks for a late grant.
+func (a *acquisition) countClosedAnswers(err error) {
+	if errors.As(err, new(unsentError)) {
+		return
+	}
+	a.mayBeQueued = a.mayBeQueued || codeOf(err) != api.Unavailable
+	if !a.mayBeQueued && a.isClosedThroughout(err) {
+		a.closedAnswers++
+	} else {
+		a.closedAnswers = 0
+	}
+}
+
+// isClosedThroughout reports whether a node asks for a retry only after the call would have given up, as it does after
+// a restore. It is false if the caller's deadline comes first, because the caller then expects the context's error.
+func (a *acquisition) isClosedThroughout(err error) bool {
+	left := a.plan.end + noAnswerTimeout - a.client.clock()
+	if deadline, ok := a.callerCtx.Deadline(); ok && time.Until(deadline) <= left {
+		return false
+	}
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.RetryAfterMillis > max(left, 0).Milliseconds()
 }
 
 // refuse returns the refusal that ends the acquisition. Only an open request could still
