@@ -295,17 +295,10 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == node })
-	if i < 0 {
-		return &api.NotFoundError{Reason: fmt.Sprintf("there is no node %q", node)}
-	}
 	id := consensus.GroupID(group)
-	g, to := r.core.FindGroup(id), consensus.NodeID(t.Nodes[i].Id)
-	if g == nil || t.Group(id) == nil && id != routing.SystemGroup {
-		return &api.NotFoundError{Reason: fmt.Sprintf("there is no group %d", group)}
-	}
-	if st := g.Status(); len(st.Voters) > 0 && !slices.Contains(st.Voters, to) || !systemgroup.IsLeaderEligible(t.Nodes[i]) {
-		return &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s has no replica of group %d that votes, or is drained", node, group)}
+	g, to, err := r.resolveTransfer(t, id, node)
+	if err != nil {
+		return err
 	}
 	timeout := r.core.ScaleTimeout(leaderTransferTimeout)
 	limit, cancel := context.WithTimeout(ctx, timeout)
@@ -325,6 +318,26 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 		}
 	}
 	return nil
+}
+
+// resolveTransfer returns the group and the node of a transfer of leadership, or the reason why it is refused.
+func (r *Router) resolveTransfer(
+	t *routing.Topology, id consensus.GroupID, node string,
+) (routing.GroupView, consensus.NodeID, error) {
+	i := slices.IndexFunc(t.Nodes, func(n *shardpb.Node) bool { return n.Name == node })
+	if i < 0 {
+		return nil, 0, &api.NotFoundError{Reason: fmt.Sprintf("there is no node %q", node)}
+	}
+	g, to := r.core.FindGroup(id), consensus.NodeID(t.Nodes[i].Id)
+	if g == nil || t.Group(id) == nil && id != routing.SystemGroup {
+		return nil, 0, &api.NotFoundError{Reason: fmt.Sprintf("there is no group %d", id)}
+	}
+	voters := g.Status().Voters
+	if len(voters) > 0 && !slices.Contains(voters, to) || !systemgroup.IsLeaderEligible(t.Nodes[i]) {
+		detail := fmt.Sprintf("node %s has no replica of group %d that votes, or is drained", node, id)
+		return nil, 0, &api.RefusedError{Code: api.CannotLead, Detail: detail}
+	}
+	return g, to, nil
 }
 
 // QueueChange implements the Service of the REST API. It refuses to remove a node if a

@@ -3,6 +3,7 @@ package sharding
 import (
 	"context"
 
+	"lockd/consensus"
 	"lockd/sharding/systemgroup"
 )
 
@@ -11,6 +12,10 @@ import (
 func (n *Node) TransferLeadership(ctx context.Context, group uint64, node string) error {
 	t, err := n.awaitTopology(ctx)
 	if err != nil {
+		return err
+	}
+	// A refused transfer must not exempt the group from the balance.
+	if _, _, err := n.resolveTransfer(t, consensus.GroupID(group), node); err != nil {
 		return err
 	}
 	var pinErr error
