@@ -74,7 +74,8 @@ func (l loop) Status() consensus.ReplicaStatus {
 
 func (l loop) Progress() (members []consensus.PeerProgress) {
 	for _, n := range slices.Concat(l.c.nodes[routing.SystemGroup].GetVoters(), l.c.nodes[routing.SystemGroup].GetLearners()) {
-		if n != l.c.nodes[routing.SystemGroup].Leader {
+		// The controller stays on its node when another one becomes the leader, and must still see that one.
+		if n != l.c.nodes[routing.SystemGroup].Leader || consensus.NodeID(n) != l.c.sys.requests.Self {
 			members = append(members, consensus.PeerProgress{Node: consensus.NodeID(n), RecentlyActive: !l.c.isDown(n)})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -83,4 +84,54 @@ func TestSurplusReplicaIsRemoved(t *testing.T) {
 		t.Fatalf("the group is on %v: the test exercises nothing", on)
 	}
 	c.runUntil(time.Minute, func() bool { return len(currentPlacement(c.sys.State)[g.Group]) == 3 && c.sys.currentChange() == nil })
+}
+
+// A dead voter of the system group is removed, and then added as a learner. In between it is no member, and still
+// dead: one repair replaces it, however long that takes, and also if a new controller takes over.
+func TestDeadVoterIsReplacedByOneRepair(t *testing.T) {
+	for _, isControllerReplaced := range []bool{false, true} {
+		for fsync := 10 * time.Millisecond; fsync <= 200*time.Millisecond; fsync += 10 * time.Millisecond {
+			c := newTimedRealm(t, latencies{roundTrip: 10 * time.Millisecond, fsync: fsync, snapshot: time.Second}, 4, 4)
+			c.sys.config.ReplaceAfter = 10 * time.Second
+			const dead = 2
+			c.kill(dead)
+			c.await(time.Minute, "the node loses its vote", func() bool {
+				return !slices.Contains(c.nodes[routing.SystemGroup].Voters, dead)
+			})
+			if isControllerReplaced {
+				c.replaceController()
+			}
+			c.pass(time.Minute)
+			if repairs := count(c.sys.State.Changes, isRepairOf(dead)); repairs != 1 || c.replicasOn(dead) != 0 {
+				t.Errorf("fsync %v, new controller %v: %d repairs, and %d replicas are left",
+					fsync, isControllerReplaced, repairs, c.replicasOn(dead))
+			}
+		}
+	}
+}
+
+// An operator cancels a repair when the dead voter has left the system group, and is no learner yet. If it stayed
+// outside, it would get no topology when it returns, and the controller would never notice its return.
+func TestCancelledRepairLeavesTheNodeInTheSystemGroup(t *testing.T) {
+	c := newTimedRealm(t, slowDatacenter, 4, 4)
+	c.sys.config.ReplaceAfter = 10 * time.Second
+	const dead = 2
+	before := currentPlacement(c.sys.State)
+	c.kill(dead)
+	c.await(time.Minute, "the node loses its vote", func() bool {
+		return !slices.Contains(c.nodes[routing.SystemGroup].Voters, dead)
+	})
+	cancel := &shardpb.CancelChange{Change: c.sys.currentChange().Id}
+	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_CancelChange{CancelChange: cancel}}))
+	c.pass(time.Minute)
+	if m := c.nodes[routing.SystemGroup]; !slices.Contains(m.Learners, dead) {
+		t.Errorf("the system group is %v", m)
+	}
+	if c.sys.currentChange() != nil || !maps.EqualFunc(before, currentPlacement(c.sys.State), slices.Equal[[]uint64]) {
+		t.Errorf("the repair was not cancelled: %v", c.sys.State.Changes)
+	}
+}
+
+func isRepairOf(node uint64) func(*shardpb.Change) bool {
+	return func(c *shardpb.Change) bool { return c.Kind == shardpb.ChangeKind_CHANGE_REPAIR && c.Node == node }
 }

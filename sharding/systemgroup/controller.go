@@ -94,6 +94,7 @@ func (o *clusterController) collectProposals(now time.Duration) (proposals []con
 		if g := o.system.requests.LocalReplica(routing.SystemGroup); g != nil { // nil: the node is stopping
 			members = g.Progress()
 		}
+		members = o.liveness.withAbsentNodes(members, o.system.State.System.GetReplicas())
 		o.liveness.observe(now, o.system.State.Index, members)
 	}
 	o.advanceMoves()

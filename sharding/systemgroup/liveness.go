@@ -40,6 +40,24 @@ func newLiveness(now time.Duration, leader consensus.NodeID, scaled func(time.Du
 	}
 }
 
+// withAbsentNodes adds the nodes that have a replica of the system group and are no members of it, as silent unless
+// they are known to be up. A voter leaves the group before it becomes a learner. If a dead one counted as up
+// meanwhile, its repair would end with nothing done, or even give it replicas.
+func (l *liveness) withAbsentNodes(members []consensus.PeerProgress, placed []uint64) []consensus.PeerProgress {
+	for _, node := range placed {
+		_, answers := l.answersSince[node]
+		_, isSilent := l.silentSince[node]
+		if (isSilent || !answers) && !hasMember(members, node) {
+			members = append(members, consensus.PeerProgress{Node: consensus.NodeID(node)})
+		}
+	}
+	return members
+}
+
+func hasMember(members []consensus.PeerProgress, node uint64) bool {
+	return slices.ContainsFunc(members, func(p consensus.PeerProgress) bool { return uint64(p.Node) == node })
+}
+
 // observe takes the progress of the other members of the system group, and the index of its log.
 // A node that fell silent must answer for downAfter before it counts as up again, so that one in a
 // crash loop is down.
@@ -68,9 +86,7 @@ func (l *liveness) observe(now time.Duration, index uint64, members []consensus.
 		}
 	}
 	// A node that has left the group while it came back would be undecided for ever.
-	maps.DeleteFunc(l.silentSince, func(node uint64, _ time.Duration) bool {
-		return !slices.ContainsFunc(members, func(p consensus.PeerProgress) bool { return uint64(p.Node) == node })
-	})
+	maps.DeleteFunc(l.silentSince, func(node uint64, _ time.Duration) bool { return !hasMember(members, node) })
 	l.observeAt, l.isKnown = now+livenessInterval, true
 }
 

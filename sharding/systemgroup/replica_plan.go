@@ -5,7 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"lockd/consensus"
 	"lockd/sharding/ring"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -76,7 +78,7 @@ func (w *worker) scheduleReplicas(c *shardpb.Change) {
 	p := &w.replicaPlan
 	if isRepair(c) && c.Cancelled { // the replicas stay where they are
 		if p.systemJob.pending == 0 && !slices.ContainsFunc(p.jobs, (*replicaJob).isPending) && w.isReady() {
-			w.finishNodeChange(c)
+			w.endCancelledRepair(c)
 		}
 		return
 	}
@@ -89,6 +91,26 @@ func (w *worker) scheduleReplicas(c *shardpb.Change) {
 	if w.isReady() {
 		w.concludeJobs(c)
 	}
+}
+
+// endCancelledRepair first readmits a node that has lost its vote in the system group and is no learner yet. Outside
+// that group, it would never get a topology again, and nobody would notice its return.
+func (w *worker) endCancelledRepair(c *shardpb.Change) {
+	query := &routing.Message{Query: &shardpb.MembersQuery{}}
+	askOrRetry(w, routing.SystemGroup, query, w.stepTimeout(), func(m *shardpb.Members) {
+		g, members := w.system.State.System, slices.Concat(m.Voters, m.Learners)
+		absent := slices.IndexFunc(g.Replicas, func(node uint64) bool { return !slices.Contains(members, node) })
+		switch {
+		case m.Changing:
+			w.retryLater()
+		case absent >= 0:
+			learner := consensus.ReplicaOn(consensus.NodeID(g.Replicas[absent]), g.ReplicaIds)
+			w.replicaPlan.systemJob.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.ReplicaID{learner}})
+			w.retryLater()
+		default:
+			w.finishNodeChange(c)
+		}
+	})
 }
 
 // scheduleSystemGroup runs the job of the system group, and reports whether the data groups may continue. They let
