@@ -45,6 +45,7 @@ type timedRealm struct {
 	latencies
 	events       []timedEvent // the next one is the last
 	lastCommitAt time.Duration
+	lastKillAt   time.Duration
 	snapshots    map[groupReplica]uint64    // under way, with their senders
 	silent       map[consensus.GroupID]bool // groups that never respond
 
@@ -134,12 +135,15 @@ func (c *timedRealm) commitEntry(p consensus.Proposal) {
 		c.placements++
 	}
 	c.apply(p)
+	if cmd.GetEndMove().GetClosed() {
+		c.discardStaged() // the copy of a cancelled move would block the next one
+	}
 	c.peakMoves = max(c.peakMoves, len(c.sys.State.Moves))
 }
 
 // kill stops a node. The groups that it led elect the first voter that is up.
 func (c *timedRealm) kill(node uint64) {
-	c.down = append(c.down, node)
+	c.down, c.lastKillAt = append(c.down, node), c.now
 	c.after(modelElectionTime, func() {
 		for _, m := range c.nodes {
 			if i := slices.IndexFunc(m.Voters, func(n uint64) bool { return !c.isDown(n) }); m.Leader == node && i >= 0 {
@@ -185,6 +189,10 @@ func (c *timedRealm) dispatch(e *routing.LeaderRequest, done func(error)) (cance
 }
 
 func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) proto.Message {
+	transfer, _ := q.Query.(*shardpb.TransferLeaderQuery)
+	if c.isDown(transfer.GetNode()) && c.now <= c.lastKillAt+2*c.roundTrip+c.of(q) {
+		return &shardpb.SystemApplied{Refused: "the node has died since the controller chose it"}
+	}
 	before := c.nodes[id]
 	response := proto.Clone(c.do(id, q).(proto.Message))
 	switch q.Query.(type) {
