@@ -32,6 +32,7 @@ func TestCombineBackups(t *testing.T) {
 	}
 	for _, what := range []string{
 		"holder merged", "intent merged", "waiter cancelled", "pending transaction aborted", "ended lease merged", "frozen range merged", "staged range merged", "purged range merged",
+		"moves in several groups",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
@@ -48,6 +49,7 @@ func (w *world) checkCombinedBackups() {
 		groups = append(groups, w.copyOf(at))
 		w.noteCombinedState(groups[at])
 	}
+	w.noteConcurrentMoves()
 	w.checkCombined(w.combineGroups(groups))
 }
 

@@ -33,6 +33,7 @@ func TestCombineSurvivors(t *testing.T) {
 				}
 				mixed = append(mixed, older[at])
 			}
+			w.noteConcurrentMoves()
 			w.checkCombined(w.combineSurvivors(latest))
 			w.checkHeldAfterLoss(w.combineSurvivors(mixed), isLatest)
 			clear(older)
@@ -44,7 +45,9 @@ func TestCombineSurvivors(t *testing.T) {
 	if !expectsCoverage(t) {
 		return
 	}
-	for _, what := range []string{"locks with all entries", "range of the receiver", "range of the sender", "lost range"} {
+	for _, what := range []string{
+		"locks with all entries", "range of the receiver", "range of the sender", "lost range", "moves in several groups",
+	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
 		}

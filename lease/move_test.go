@@ -24,6 +24,7 @@ func TestMoves(t *testing.T) {
 		w.moving = true
 		for range rapid.SampledFrom([]int{30, 120, 250, 400}).Draw(t, "steps") {
 			w.step()
+			w.noteConcurrentMoves()
 		}
 		w.finish()
 	})
@@ -35,6 +36,7 @@ func TestMoves(t *testing.T) {
 		"thaw refused", "discard refused", "thaw before freeze", "damaged range refused", "request cut by a move", "holder moved", "waiter moved", "intent moved",
 		"transaction moved", "commit moved", "ended lease moved", "key moved", "lock-delay moved", "remote lease moved", "lease became remote", "home merged with remote lease",
 		"remote lease merged with home", "finished by a move", "dropped by a move", "restarted by a freeze", "restarted by a merge", "dangling lease removed",
+		"lease and its lock move at once",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
@@ -82,6 +84,32 @@ func (w *world) namesAt(at int) (names []string) {
 		}
 	}
 	return names
+}
+
+// noteConcurrentMoves counts the situations that the model of moves lacks, because it has one range and two groups.
+func (w *world) noteConcurrentMoves() {
+	frozenIn := func(hash uint64) int {
+		for at := range w.groups {
+			if w.groups[at].state.IsHashFrozen(hash) {
+				return at
+			}
+		}
+		return -1
+	}
+	sources := 0
+	for at := range w.groups {
+		sources += min(len(w.groups[at].state.frozenRanges), 1)
+	}
+	if sources < 2 {
+		return
+	}
+	w.seen["moves in several groups"]++
+	for held := range w.promised {
+		home, away := frozenIn(held.lease.HomeHash()), frozenIn(HashNamespace(held.lock.namespace))
+		if home >= 0 && away >= 0 && home != away {
+			w.seen["lease and its lock move at once"]++
+		}
+	}
 }
 
 // moveOn begins a move, or sends a step of one.

@@ -54,6 +54,25 @@
 // has UsesTransactions; package twopc models transactions in detail. Routers, reads,
 // idempotency keys, lock-delays and queues with several waiting leases are left out.
 //
+// # Concurrent moves
+//
+// The product opens moves together if they share no group. Any two moves of the model share
+// both groups, so here OneMoveAtATime allows exactly what the product allows. Moves between
+// other groups do not change the results for the range and its content:
+//   - They have no state in common with this move. Each step of a move changes its own record
+//     or one of its own two groups. A commit changes the ring only for its own ranges, and
+//     groups do not rely on the ring (OwnState). So their steps commute with those of the model.
+//   - Their numbers leave gaps, which do not matter, because numbers are only compared.
+//   - They can hold the other half of a lease or transaction: K or Y. That half is then in a
+//     third group before, during and after this move, and acts on the range only by messages.
+//     While it is frozen it refuses them and sends none, which the model has as late and
+//     lost messages.
+//
+// The last point is an argument, and no result of the search, because K and Y never move here.
+// TestMoves in package lease runs that case on the real state machine, with random schedules.
+// Nor does the model have work that needs all ranges at rest, such as the reset of a lost group.
+// TestOverlappingActivities in package systemgroup covers that.
+//
 // # Results
 //
 // The number of states with all rules:

@@ -59,6 +59,7 @@ const (
 	// do not change them.
 	RememberedApart
 	// OneMoveAtATime (R23): a move is opened only when the previous one of its groups is over.
+	// Other groups may have moves meanwhile (see "Concurrent moves" in the package's comment).
 	OneMoveAtATime
 
 	// FrozenRefusesClients (R7): a frozen range refuses commands of clients.
