@@ -46,7 +46,8 @@ func TestCombineSurvivors(t *testing.T) {
 		return
 	}
 	for _, what := range []string{
-		"locks with all entries", "range of the receiver", "range of the sender", "lost range", "moves in several groups",
+		"locks with all entries", "range of the receiver", "range of the sender", "lost range",
+		"moves in several groups",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)

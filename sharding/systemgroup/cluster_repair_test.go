@@ -121,8 +121,7 @@ func TestCancelledRepairLeavesTheNodeInTheSystemGroup(t *testing.T) {
 	c.await(time.Minute, "the node loses its vote", func() bool {
 		return !slices.Contains(c.nodes[routing.SystemGroup].Voters, dead)
 	})
-	cancel := &shardpb.CancelChange{Change: c.sys.currentChange().Id}
-	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_CancelChange{CancelChange: cancel}}))
+	c.cancelCurrentChange()
 	c.pass(time.Minute)
 	if m := c.nodes[routing.SystemGroup]; !slices.Contains(m.Learners, dead) {
 		t.Errorf("the system group is %v", m)

@@ -112,8 +112,7 @@ func (c *overlapRealm) disturb() {
 		c.reset(c.anyGroup())
 	case 1:
 		c.note("cancel with several moves", len(s.Moves) > 1)
-		cancel := &shardpb.CancelChange{Change: c.sys.currentChange().GetId()}
-		c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_CancelChange{CancelChange: cancel}}))
+		c.cancelCurrentChange()
 	case 2:
 		c.note("new controller with several moves", len(s.Moves) > 1)
 		c.replaceController()
@@ -250,7 +249,8 @@ func (c *overlapRealm) checkReplicas() {
 	s := c.sys.State
 	for _, g := range append(slices.Clone(s.Groups), s.System) {
 		m := c.nodes[consensus.GroupID(g.Group)]
-		if members := slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Learners))); !slices.Equal(members, g.Replicas) {
+		members := slices.Sorted(slices.Values(slices.Concat(m.Voters, m.Learners)))
+		if !slices.Equal(members, g.Replicas) {
 			c.t.Errorf("group %d is placed on %v, and has the members %v", g.Group, g.Replicas, members)
 		}
 		if g.Group != uint64(routing.SystemGroup) && len(m.Voters) != 3 {

@@ -105,7 +105,8 @@ func (w *worker) endCancelledRepair(c *shardpb.Change) {
 			w.retryLater()
 		case absent >= 0:
 			learner := consensus.ReplicaOn(consensus.NodeID(g.Replicas[absent]), g.ReplicaIds)
-			w.replicaPlan.systemJob.changeMembers(g, m, consensus.MemberChange{AddLearners: []consensus.ReplicaID{learner}})
+			readmit := consensus.MemberChange{AddLearners: []consensus.ReplicaID{learner}}
+			w.replicaPlan.systemJob.changeMembers(g, m, readmit)
 			w.retryLater()
 		default:
 			w.finishNodeChange(c)

@@ -219,6 +219,11 @@ func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) proto.Messa
 	return response
 }
 
+func (c *timedRealm) cancelCurrentChange() {
+	cancel := &shardpb.CancelChange{Change: c.sys.currentChange().GetId()}
+	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_CancelChange{CancelChange: cancel}}))
+}
+
 func (c *timedRealm) replaceController() {
 	c.sys.StopLeading()
 	c.sys.StartLeading(c.now, c.sys.term+1)
