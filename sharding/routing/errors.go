@@ -152,7 +152,10 @@ var ErrUninitializedGroup = &api.UnavailableError{RetryAfter: RetryPause, Reason
 var (
 	// ErrSnapshotInterrupted is returned when a group has resumed its commits too early
 	// or has a new leader, or when the system group has changed.
-	ErrSnapshotInterrupted = &api.UnavailableError{RetryAfter: time.Second, Reason: "a group has changed its leader meanwhile, or answered too slowly"}
+	ErrSnapshotInterrupted = &api.UnavailableError{
+		RetryAfter: time.Second,
+		Reason:     "the cluster is being changed, or a group has changed its leader meanwhile, or answered too slowly",
+	}
 	// ErrBackupBusy is the answer of a group that takes part in another backup.
 	ErrBackupBusy = &api.UnavailableError{RetryAfter: 10 * time.Second, Reason: "another backup is being taken"}
 )
