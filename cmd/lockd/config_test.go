@@ -97,7 +97,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 	values := map[string]string{
 		"name": "n2", "data-dir": "/d", "listen": "0.0.0.0:1", "peer-listen": "0.0.0.0:2", "consul-listen": "0.0.0.0:3", "consul-namespace": "old",
 		"advertise-listen": "h:3", "advertise-peer": "h:4", "cluster": "n1=a:1,n2=b:2", "join": "a:1,b:2", "groups": "7", "replicas": "5", "replace-after": "3m",
-		"heartbeat": "20ms", "election": "2s", "snapshot-after": "3MiB", "max-node-bytes": "9MiB",
+		"heartbeat": "20ms", "election": "2s", "snapshot-after": "3MiB", "max-node-bytes": "9MiB", "disk-timeout": "4m",
 		"max-group-bytes": "5MiB", "max-caller-leases": "11", "max-caller-waits": "12", "max-caller-rate": "13", "allowed-hosts": "a.example,b.example",
 		"secure": "true", "insecure": "true", "invitation": testInvitation, "peer-cert": "/c", "peer-key": "/k", "peer-ca": "/a", "peer-names": "spiffe://a/*,*.b",
 		"tls-cert": "cert.pem", "tls-key": "key.pem", "client-ca": "ca.pem", "audit-log": "audit.json", "metrics-namespaces": "jobs,deploy", "timer-slack": "false", "log-level": "debug", "log-format": "json",
@@ -112,6 +112,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		HeartbeatInterval: 20 * time.Millisecond,
 		ElectionTimeout:   2 * time.Second,
 		SnapshotBytes:     3 << 20,
+		DiskTimeout:       4 * time.Minute,
 		Quotas: QuotaConfig{
 			GroupBytes: 5 << 20, NodeBytes: 9 << 20, CallerLeases: 11, CallerWaits: 12, CallerRate: 13,
 		},
@@ -241,6 +242,7 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		HeartbeatInterval: time.Millisecond,
 		ElectionTimeout:   time.Hour,
 		SnapshotBytes:     1,
+		DiskTimeout:       time.Millisecond,
 		Quotas:            QuotaConfig{GroupBytes: 1, NodeBytes: 1, CallerLeases: -1, CallerWaits: -1, CallerRate: -1},
 		TLS:               TLSConfig{PeerNames: []string{"n1"}, ClientCA: "ca.pem"},
 		AuditLog:          "/var/log/",
