@@ -108,8 +108,8 @@ var volatile = regexp.MustCompile(`(` + strings.Join([]string{
 	`\.groups\.\d+\.namespaces`,
 	// Random or opaque values. The scripts check most of them by using them in later steps.
 	`\.(lease|id|request_id|change|next|(\w+_)?tokens?|(\w+_)?index|invitation|authorities)`,
-	// In audit lines: the client's port, and the id of an access token.
-	`/\w+\.(address|remote)`, `_token/\w+\.target`,
+	// In audit lines: the client's port, and the id of an access token or a change.
+	`/\w+\.(address|remote)`, `(_token|cancel_change)/\w+\.target`,
 	// What each release changes.
 	`\.([vV]ersion|format)`,
 }, "|") + `)(\.\d+)?$`)
