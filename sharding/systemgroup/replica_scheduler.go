@@ -418,7 +418,7 @@ func (o *clusterController) describeDrain(n *shardpb.Node) string {
 	if kept == 0 {
 		return ""
 	}
-	detail := fmt.Sprintf("%d of its replicas could not move, because no other node can take them", kept)
+	detail := fmt.Sprintf("%d of its data groups could not move, because no other node can take them", kept)
 	if led := count(o.replicaPlan.jobs, func(j *replicaJob) bool { return j.leader == n.Id }); led > 0 {
 		detail += fmt.Sprintf(", and it still leads %d of those groups", led)
 	}
