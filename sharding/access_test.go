@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
 
 	"lockd/api"
 	"lockd/consensus/storage/memstore"
@@ -157,7 +158,7 @@ func testNewClusterIsSecuredFromItsFirstEntry(t *testing.T) {
 }
 
 func TestAccessPolicyWaitsForTheCluster(t *testing.T) {
-	r := newRouter(NewCore(CoreConfig{Requests: routing.Config{Now: func() time.Duration { return 0 }}}))
+	r := newRouter(NewCore(CoreConfig{Requests: routing.Config{Now: func() time.Duration { return 0 }}}), zerolog.Nop())
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if p, err := r.AccessPolicy(ctx); err == nil {

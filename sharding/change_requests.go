@@ -288,18 +288,10 @@ const (
 	leaderTransferRetry = time.Second
 )
 
-// TransferLeadership implements the Service of the REST API. When the cluster has been
-// stable for a while, leaders are spread evenly again.
-func (r *Router) TransferLeadership(ctx context.Context, group uint64, node string) error {
-	t, err := r.awaitTopology(ctx)
-	if err != nil {
-		return err
-	}
-	id := consensus.GroupID(group)
-	g, to, err := r.resolveTransfer(t, id, node)
-	if err != nil {
-		return err
-	}
+// moveLeadership asks the leader of a group to hand over to a node, until that node leads. node is its name.
+func (r *Router) moveLeadership(
+	ctx context.Context, id consensus.GroupID, g routing.GroupView, to consensus.NodeID, node string,
+) error {
 	timeout := r.core.ScaleTimeout(leaderTransferTimeout)
 	limit, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -314,7 +306,7 @@ func (r *Router) TransferLeadership(ctx context.Context, group uint64, node stri
 			refused = cmp.Or(applied.GetRefused(), refused)
 		}
 		if !pause(limit, nil, routing.RetryPause) {
-			return cmp.Or[error](ctx.Err(), &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s does not take over group %d: %s", node, group, refused)})
+			return cmp.Or[error](ctx.Err(), &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s does not take over group %d: %s", node, id, refused)})
 		}
 	}
 	return nil

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/consensus/storage"
@@ -57,7 +59,7 @@ func TestEventStreamSurvivesRemovalOfTheReplica(t *testing.T) {
 	if err := c.AdoptTopology(aTopology(1, []uint64{1, 2, 3}, 0), host); err != nil {
 		t.Fatal(err)
 	}
-	r := newRouter(c)
+	r := newRouter(c, zerolog.Nop())
 	f := &namespaceFollower{router: r, namespace: "jobs"}
 	if f.subscribe(); f.subscription == nil {
 		t.Fatal("not followed")

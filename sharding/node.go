@@ -194,7 +194,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
-	n.Router = newRouter(core)
+	n.Router = newRouter(core, cfg.Logger)
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
 		n.raftNode.Close()
 		return nil, err

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/internal/access"
@@ -19,11 +21,14 @@ import (
 // Those with a context wait a while for the first topology of a node that has just started, and then fail.
 type Router struct {
 	core       *Core
+	log        zerolog.Logger
 	stopping   chan struct{} // closed when waiting requests must end
 	runnerPool sync.Pool
 }
 
-func newRouter(c *Core) *Router { return &Router{core: c, stopping: make(chan struct{})} }
+func newRouter(c *Core, log zerolog.Logger) *Router {
+	return &Router{core: c, log: log, stopping: make(chan struct{})}
+}
 
 // Topology returns the topology by which this node routes, or nil before the first is adopted.
 func (r *Router) Topology() *routing.Topology { return r.core.Topology() }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
@@ -69,7 +70,7 @@ func newWorld(t *testing.T, script ...step) *world {
 	})
 	core.AdoptedTopology.Publish(&routing.Topology{ClusterID: "c", ClusterFormat: lease.Format, RingEpoch: 1, LongestTTL: time.Hour, Ring: ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}, {Group: 2, Weight: 1}})})
 	core.Peers, core.LocalReplica = w, func(consensus.GroupID) routing.GroupClient { return w }
-	w.router = newRouter(core)
+	w.router = newRouter(core, zerolog.Nop())
 	w.leads(there, 5)
 	return w
 }
