@@ -264,7 +264,9 @@ func (r *PeerRegistry) acceptMember(h transport.Hello) (newcomer bool, err error
 	case mine:
 		return false, fmt.Errorf("node %q (raft id %d) is not a member that node %q knows: %w", h.Name, h.Node, r.identity.Name, transport.ErrNotKnownYet)
 	}
-	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the data of a node counts, not its --cluster. Give node %q another --data-dir if it is to be part of a new cluster", h.Name, h.Node, len(r.members), r.identity.Name, r.identity.Name)
+	return false, fmt.Errorf("node %q (raft id %d) is no member of the cluster of %d whose data node %q has; the "+
+		"data of a node counts, not its --cluster. Give node %q another --data-dir if it is to be part of a new "+
+		"cluster", h.Name, h.Node, len(r.members), r.identity.Name, r.identity.Name)
 }
 
 // isNameTaken reports whether a member or a removed node has a name. Such a node could use

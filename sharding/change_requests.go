@@ -306,7 +306,8 @@ func (r *Router) moveLeadership(
 			refused = cmp.Or(applied.GetRefused(), refused)
 		}
 		if !pause(limit, nil, routing.RetryPause) {
-			return cmp.Or[error](ctx.Err(), &api.RefusedError{Code: api.CannotLead, Detail: fmt.Sprintf("node %s does not take over group %d: %s", node, id, refused)})
+			detail := fmt.Sprintf("node %s does not take over group %d: %s", node, id, refused)
+			return cmp.Or[error](ctx.Err(), &api.RefusedError{Code: api.CannotLead, Detail: detail})
 		}
 	}
 	return nil

@@ -155,7 +155,8 @@ func certificatesToJoin(cfg *Config) (*transport.Certificates, error) {
 	return nil, nil
 }
 
-var errNoInvitation = misconfig.Errorf("join: a secured cluster needs an invitation: run \"lockd access invite\" with the name of this node on the machine of a member, and start this node with --invitation")
+var errNoInvitation = misconfig.Errorf("join: a secured cluster needs an invitation: run \"lockd access invite\" " +
+	"with the name of this node on the machine of a member, and start this node with --invitation")
 
 // answerJoinRequest is consensus.Config.AnswerJoinRequest.
 func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error) {
@@ -278,7 +279,8 @@ func LoadMembership(store storage.Store, given []routing.Member, joins bool) (cl
 	members, err = checkedMembers(store, members, given)
 	if err == nil && joins && raw == nil && len(members) == 1 {
 		// Without this check, the node would serve alone, and grant the locks of the other cluster again.
-		return "", nil, misconfig.Errorf("the data is of a cluster that this node has begun, and in which it is alone, so it cannot join another one: start it without --join, or give it another --data-dir")
+		return "", nil, misconfig.Errorf("the data is of a cluster that this node has begun, and in which it is " +
+			"alone, so it cannot join another one: start it without --join, or give it another --data-dir")
 	}
 	return string(raw), members, err
 }

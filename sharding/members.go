@@ -55,7 +55,8 @@ func checkSameCluster(stored, given []routing.Member) error {
 	if len(given) == 1 || common > 1 {
 		return nil
 	}
-	return misconfig.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was started first, or give it another --data-dir", memberNames(stored), memberNames(given))
+	return misconfig.Errorf("the data is of a cluster of %s, and --cluster names %s: start the node as it was "+
+		"started first, or give it another --data-dir", memberNames(stored), memberNames(given))
 }
 
 func memberNames(members []routing.Member) string {

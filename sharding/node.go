@@ -127,7 +127,8 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	i := slices.IndexFunc(members, func(m routing.Member) bool { return m.Name == cfg.Name })
 	if i < 0 {
-		return nil, misconfig.Errorf("the data is of a cluster that has no node %q: start the node under its own name, or give it another --data-dir", cfg.Name)
+		return nil, misconfig.Errorf("the data is of a cluster that has no node %q: start the node under its own "+
+			"name, or give it another --data-dir", cfg.Name)
 	}
 	data, err := storage.LoadDataFormat(cfg.Store)
 	if err != nil {
@@ -227,7 +228,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 func afterFunc(d time.Duration, f func()) routing.Timer { return time.AfterFunc(d, f) }
 
 // errSeveralFounders: the first node makes the authority for the certificates of the others.
-var errSeveralFounders = misconfig.Errorf("a new secured cluster begins with one node, and the others join it with invitations: start this one without --cluster, or give all nodes certificates of your own with --peer-cert")
+var errSeveralFounders = misconfig.Errorf("a new secured cluster begins with one node, and the others join it " +
+	"with invitations: start this one without --cluster, or give all nodes certificates of your own with " +
+	"--peer-cert")
 
 // retiredKey is the key under which a node stores that it was removed.
 const retiredKey = "sharding/retired"

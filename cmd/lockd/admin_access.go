@@ -84,10 +84,12 @@ func makeTokenPrivate(path string) error {
 }
 
 // errOpenCluster is returned if a cluster is less safe than its node was told to be.
-var errOpenCluster = misconfig.Errorf("--secure: the cluster exists, and is open to everybody: start the node without --secure, and secure the cluster with \"lockd access enable\"")
+var errOpenCluster = misconfig.Errorf("--secure: the cluster exists, and is open to everybody: start the node " +
+	"without --secure, and secure the cluster with \"lockd access enable\"")
 
 // errNoOwnAuthority is returned for a secured cluster that began with certificates of the operator.
-var errNoOwnAuthority = misconfig.Errorf("--secure: this cluster has no authority of its own, because it began with certificates of yours: name them with --peer-cert, --peer-key and --peer-ca")
+var errNoOwnAuthority = misconfig.Errorf("--secure: this cluster has no authority of its own, because it began " +
+	"with certificates of yours: name them with --peer-cert, --peer-key and --peer-ca")
 
 // checkProtection waits until the node knows its cluster. If that is open, it warns of the
 // listeners that other machines can reach, or returns errOpenCluster for a node with --secure.

@@ -21,7 +21,10 @@ var layers = [][]string{
 	{"httpapi/guard", "sharding/ring"},
 	{"client", "consensus", "metrics"},
 	{"consensus/storage", "consensus/transport"},
-	{"api", "client/fence", "client/python", "cmd/lockd/cli", "cmd/lockd/datadir", "internal/access", "internal/audit", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease"},
+	{
+		"api", "client/fence", "client/python", "cmd/lockd/cli", "cmd/lockd/datadir", "internal/access", "internal/audit",
+		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
+	},
 }
 
 func layerOf(pkg string) int {

@@ -64,7 +64,8 @@ func (c *virtualClient) sendRequest(ctx context.Context, method string, n *virtu
 	ctx, cancel := context.WithTimeout(ctx, longestRequest)
 	defer cancel()
 	a.SentAt = time.Now()
-	a.RESTAnswer, _, a.err = users.ReadAnswer(c.restClient.SendTo(ctx, n.host()+restPort, client.Request{Method: method, Path: path, IdempotencyKey: key, Body: body}))
+	request := client.Request{Method: method, Path: path, IdempotencyKey: key, Body: body}
+	a.RESTAnswer, _, a.err = users.ReadAnswer(c.restClient.SendTo(ctx, n.host()+restPort, request))
 	a.ReceivedAt = time.Now()
 	return a
 }
