@@ -13,6 +13,7 @@ import (
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/testing/history"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -262,5 +263,23 @@ func TestSharedOwnerOfAHolderIsNotRecorded(t *testing.T) {
 	view := &leasepb.LockView{Holders: []*leasepb.Holder{{Owner: "a"}, {Owner: "b-twice"}}}
 	if holders := toHistoryHolders(view); holders[0].Owner != "a" || holders[1].Owner != "" {
 		t.Errorf("recorded %v", holders)
+	}
+}
+
+// An acquire that joins the waiting request of its lease gives the queue entry its own owner (R28). When its wait is
+// over, the entry stays for the earlier request.
+func TestRefusedAcquireMayLeaveAnEntryThatItJoined(t *testing.T) {
+	id := lease.NewID("jobs", [12]byte{1})
+	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{Lease: id[:]}}}
+	for queuedBy, isViolation := range map[string]bool{"earlier": false, "refused": true} {
+		s := newIdleSimulation()
+		first := s.trackedAcquire(queuedBy)
+		first.queueEntryCount = 1
+		l := &lockHistory{queue: []queueEntry{{lease: id, acquire: first}}}
+		s.reference.checkUpdate(lockName{"jobs", "one"}, l, s.trackedAcquire("refused"), &lease.Event{Lease: id})
+		s.checkAnswer(&simulatedNode{}, cmd, "refused", &requestOutcome{kind: history.OutcomeBlocked})
+		if (s.violation != nil) != isViolation {
+			t.Errorf("the %s acquire has made the entry: violation %v, want %t", queuedBy, s.violation, isViolation)
+		}
 	}
 }

@@ -154,6 +154,9 @@ func (w *referenceModel) checkUpdate(name lockName, l *lockHistory, a *trackedAc
 			w.sim.reportViolation("R28: %s does not wait for %v, and its queue entry is updated", e.Lease, name)
 			return
 		}
+		if l.queue[i].acquire != a {
+			a.ownerIsShared = true // the entry can outlive a, for the request that made it
+		}
 		l.queue[i].acquire.queueEntryCount--
 		l.queue[i].acquire = a
 		a.queueEntryCount++
