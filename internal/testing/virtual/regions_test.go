@@ -171,7 +171,27 @@ func (s *regionsStory) contend() {
 	clients.Wait()
 }
 
+// awaitBalancedLeaders returns when no node leads two groups. With fewer groups than nodes, the controller then has no
+// leadership left to transfer.
+func (s *regionsStory) awaitBalancedLeaders() {
+	s.awaitCondition(time.Minute, "balanced leaders", func() bool {
+		cluster, err := s.nodes[4].service().DescribeCluster(s.t.Context())
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		leads := make(map[string]bool)
+		for _, g := range cluster.Groups {
+			if g.Leader == "" || leads[g.Leader] {
+				return false
+			}
+			leads[g.Leader] = true
+		}
+		return true
+	})
+}
+
 func (s *regionsStory) backUp() {
+	s.awaitBalancedLeaders() // a change of leader interrupts a backup
 	write, err := s.nodes[4].service().StartBackup(s.t.Context())
 	if err == nil {
 		err = write(io.Discard)
