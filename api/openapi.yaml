@@ -44,7 +44,10 @@ tags:
 
 paths:
   /v1/namespaces/{namespace}/locks/{lock}/acquire:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     post:
       tags: [locks]
       operationId: acquire
@@ -83,7 +86,10 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/release:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     post:
       tags: [locks]
       operationId: release
@@ -113,7 +119,10 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/verify:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     post:
       tags: [locks]
       operationId: verify
@@ -152,7 +161,10 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}/force-release:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     post:
       tags: [locks]
       operationId: forceRelease
@@ -181,7 +193,10 @@ paths:
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
   /v1/namespaces/{namespace}/locks/{lock}:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     get:
       tags: [locks]
       operationId: readLock
@@ -1258,7 +1273,10 @@ paths:
         "504": {$ref: "#/components/responses/ProblemPage"}
 
   /ui/locks/{namespace}/{lock}:
-    parameters: [{$ref: "#/components/parameters/Namespace"}, {$ref: "#/components/parameters/LockInPath"}]
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
     get:
       tags: [pages]
       operationId: showLockPage
@@ -1313,7 +1331,14 @@ components:
       name: lock
       in: path
       required: true
-      description: Percent-encoded where needed, so that `a%2Fb` is the lock `a/b`.
+      description: Percent-encoded where needed, so that `a%2Fb` is the lock `a/b`. Or `-`, with the name in the query.
+      schema: {$ref: "#/components/schemas/LockName"}
+    LockInQuery:
+      name: lock
+      in: query
+      description: |
+        The name of the lock, if the path has `-` in its place. Unlike `%2F` in a path, it survives every proxy.
+        Without this parameter, `-` is the name.
       schema: {$ref: "#/components/schemas/LockName"}
     LeaseInPath:
       name: lease

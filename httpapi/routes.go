@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -189,6 +188,9 @@ func (s *Server) routeObserver(method, path string) Observer {
 }
 
 func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
+	if err := x.resolveLockParam(r); err != nil {
+		return err
+	}
 	if err := rt.checkCaller(x, r); err != nil {
 		return err
 	}
@@ -231,23 +233,6 @@ func (s *Server) refusePath(_ *requestContext, r *http.Request) error {
 }
 
 var errNoRoute = errors.New("there is no such route; GET /openapi.yaml lists them, and /ui/ has pages for people")
-
-// noRouteError returns errNoRoute for a path. If the path looks like a lock name with a
-// slash that was not encoded, or that a proxy has decoded, the error shows the correct
-// path.
-func noRouteError(path string) error {
-	rest, _ := strings.CutPrefix(path, "/v1/namespaces/")
-	namespace, name, _ := strings.Cut(rest, "/locks/")
-	if strings.Contains(namespace, "/") || !strings.Contains(name, "/") {
-		return errNoRoute
-	}
-	action := ""
-	if i := strings.LastIndexByte(name, '/'); slices.Contains(lockActions, name[i+1:]) {
-		name, action = name[:i], name[i:]
-	}
-	return fmt.Errorf("%w; the name of a lock is one part of the path, in which a slash is written %%2F: /v1/namespaces/%s/locks/%s%s",
-		errNoRoute, namespace, guard.ShortenForError(strings.ReplaceAll(name, "/", "%2F")), action)
-}
 
 // methodNotAllowedError is returned if the path has routes only for other methods.
 type methodNotAllowedError struct{ allowedMethods []string }

@@ -81,9 +81,9 @@ func TestNotFound(t *testing.T) {
 func TestASlashInANameIsExplained(t *testing.T) {
 	n := start(t, new(fakeService))
 	for path, want := range map[string]string{
-		"/v1/namespaces/t/locks/repo/main/acquire":      "/v1/namespaces/t/locks/repo%2Fmain/acquire",
-		"/v1/namespaces/t/locks/a/b%20c/d/verify":       "/v1/namespaces/t/locks/a%2Fb%20c%2Fd/verify",
-		"/v1/namespaces/t/locks/repo/main":              "/v1/namespaces/t/locks/repo%2Fmain",
+		"/v1/namespaces/t/locks/repo/main/acquire":      "/v1/namespaces/t/locks/-/acquire?lock=repo%2Fmain",
+		"/v1/namespaces/t/locks/a/b%20c/d/verify":       "/v1/namespaces/t/locks/-/verify?lock=a%2Fb+c%2Fd",
+		"/v1/namespaces/t/locks/repo/main":              "/v1/namespaces/t/locks/-?lock=repo%2Fmain",
 		"/v1/namespaces/t/lock/repo/acquire":            "",
 		"/v1/leases/a/locks/b/c":                        "",
 		"/v1/cluster/v1/namespaces/t/locks/a/b/acquire": "",

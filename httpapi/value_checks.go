@@ -107,12 +107,14 @@ type tooLargeError struct{ reason string }
 
 func (e *tooLargeError) Error() string { return e.reason }
 
+var errMalformedQuery = invalidField("query", "is not percent-encoded as a query")
+
 // checkQuery refuses parameters that are unknown to the route or given twice. They would
 // otherwise be ignored silently.
 func (rt *route) checkQuery(r *http.Request) error {
 	given, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return invalidField("query", "is not percent-encoded as a query")
+		return errMalformedQuery
 	}
 	for name, values := range given {
 		if !slices.Contains(rt.knownParams, name) {

@@ -61,7 +61,11 @@ const (
 )
 
 func visitedLock(r *http.Request) api.LockName {
-	return api.LockName{Namespace: r.PathValue("namespace"), Lock: r.PathValue("lock")}
+	name := api.LockName{Namespace: r.PathValue("namespace"), Lock: r.PathValue("lock")}
+	if query := r.URL.Query(); name.Lock == "-" && query.Has("lock") { // as in the REST API
+		name.Lock = query.Get("lock")
+	}
+	return name
 }
 
 func (p *pages) showLock(w http.ResponseWriter, r *http.Request) {

@@ -1,0 +1,68 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"lockd/httpapi/guard"
+)
+
+// A proxy that decodes %2F in a path also merges "//" and resolves "..", so the name that arrives may be another
+// lock's. No proxy changes a query. Every route with {lock} therefore also accepts lockPlaceholder in the path, with
+// the name in the parameter lockParam. Without that parameter, the placeholder is a name like any other.
+const (
+	lockPlaceholder = "-"
+	lockParam       = "lock"
+)
+
+// resolveLockParam rewrites a request that names its lock in the query to the form with the name in the path. Access
+// rules, the audit log, idempotency keys and the handlers thus know only one form. r must be the handler's own copy
+// of the request.
+func (x *requestContext) resolveLockParam(r *http.Request) error {
+	rt := x.matchedRoute
+	if r.URL.RawQuery == "" || !strings.HasPrefix(rt.path, lockPathPattern) {
+		return nil
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	switch {
+	case err != nil:
+		return errMalformedQuery
+	case !query.Has(lockParam):
+		return nil
+	case len(query[lockParam]) > 1:
+		return invalidField(lockParam, "is given more than once")
+	case x.pathVars[1] != lockPlaceholder:
+		return invalidField(lockParam, "is a query parameter only if the path has '-' in place of the lock's name")
+	}
+	namespace, name := x.pathVars[0], query.Get(lockParam)
+	query.Del(lockParam)
+	action := strings.TrimPrefix(rt.path, lockPathPattern)
+	x.pathVars[1] = name
+	r.URL = &url.URL{
+		Path:     "/v1/namespaces/" + namespace + "/locks/" + name + action,
+		RawPath:  "/v1/namespaces/" + url.PathEscape(namespace) + "/locks/" + url.PathEscape(name) + action,
+		RawQuery: query.Encode(),
+	}
+	return nil
+}
+
+// noRouteError returns errNoRoute for an escaped path. If the path looks like a lock name with a slash that was not
+// encoded, or that a proxy has decoded, the error shows the form that works in both cases.
+func noRouteError(path string) error {
+	rest, _ := strings.CutPrefix(path, "/v1/namespaces/")
+	namespace, name, _ := strings.Cut(rest, "/locks/")
+	if strings.Contains(namespace, "/") || !strings.Contains(name, "/") {
+		return errNoRoute
+	}
+	action := ""
+	if i := strings.LastIndexByte(name, '/'); slices.Contains(lockActions, name[i+1:]) {
+		name, action = name[:i], name[i:]
+	}
+	name, _ = url.PathUnescape(name) // URL.EscapedPath returns no wrong escapes
+	return fmt.Errorf("%w; a slash in the name of a lock is written %%2F, which some proxies decode; "+
+		"this form also works behind them: /v1/namespaces/%s/locks/-%s?lock=%s",
+		errNoRoute, guard.ShortenForError(namespace), action, guard.ShortenForError(url.QueryEscape(name)))
+}
