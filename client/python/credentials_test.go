@@ -68,8 +68,8 @@ input()
 with client.lock("jobs/a"):
     say("locked")
 import socket
-socket.create_connection = lambda *args, **options: say("connects") or os._exit(1)
-os.environ["LOCKD_ADDR"] = "10.0.0.1:8080"
+socket.getaddrinfo = lambda *args, **options: say("connects") or os._exit(1)
+os.environ["LOCKD_ADDR"] = "lockd.invalid"
 try:
     lockd.Client().lock("jobs/a")
 except lockd.LockdError as e:
@@ -78,6 +78,6 @@ except lockd.LockdError as e:
 	p.want("refused")
 	writeToken("secret")
 	p.proceed()
-	p.want("locked", "lock jobs/a: http://10.0.0.1:8080 gets no access token without https")
+	p.want("locked", "lock jobs/a: http://lockd.invalid gets no access token without https")
 	p.wantEnd()
 }

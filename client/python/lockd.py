@@ -15,6 +15,7 @@ A machine can stand still between check() and a write. So the resource behind th
 refuse a write whose token is smaller than the greatest one that it has seen.
 """
 
+import contextlib
 import http.client
 import json
 import logging
@@ -29,8 +30,10 @@ import time
 import urllib.parse
 import uuid
 import weakref
+from typing import Iterator
 
-__all__ = ["Client", "Lock", "LockdError", "LockHeld", "LockLost"]
+__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost"]
+__version__ = "0.3.0.dev0"
 
 # Times are in seconds.
 _CONNECT_TIMEOUT = 2
@@ -77,6 +80,14 @@ class LockLost(LockdError):
     """The lock was not renewed in time, or was taken away. Others may have it."""
 
 
+class ClientClosed(LockdError):
+    """The client was closed before the call, or while it waited."""
+
+
+class _Cancelled(LockdError):
+    """Another thread has cancelled the wait."""
+
+
 class Client:
     """Takes locks from one cluster, and keeps them. Any number of threads may use it.
 
@@ -110,8 +121,15 @@ class Client:
         self._token_file = os.environ.get("LOCKD_TOKEN_FILE")
         token = os.environ.get("LOCKD_TOKEN", "")  # under "lockd run", this may be the fencing token
         self._token = token if token.startswith("lockd_") and not self._token_file else ""
+        self._is_closed = False
         self._reset()
         _clients.add(self)
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
+        self.close()
 
     def _reset(self):
         self._changed = threading.Condition()  # guards the fields below, and those of the locks
@@ -120,6 +138,8 @@ class Client:
         self._untold = []  # lost locks whose on_lost was not called yet
         self._has_thread = False
         self._healthy_lane, self._failing_lane = _Lane(), _Lane()
+        self._waits = {}  # by _Cancellation: the thread that is acquiring
+        self._cleanups = weakref.WeakSet()  # threads that release late grants
 
     def _read_token(self):
         """Return the access token. While its file is being replaced, the last one counts."""
@@ -149,6 +169,74 @@ class Client:
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
+        return self._lock(names, wait, shared, limit, permits, on_lost, _Cancellation())
+
+    def close(self) -> None:
+        """Cancel all waits, and release all locks. Later calls raise ClientClosed, except close.
+
+        Every lock counts as lost immediately. One that is in a with block is released only when the block
+        ends, because the work may not have stopped yet. close waits for the blocks of other threads, but
+        at most until their leases expire. Any thread or signal handler may call it.
+        """
+        thread = threading.current_thread()
+        with self._changed:
+            self._is_closed = True
+            for cancellation in list(self._waits):
+                cancellation.cancel()
+            grants = list(self._held)
+            for grant in grants:
+                grant._lose("the client was closed")
+            idle = [grant for grant in grants if not grant._block_thread]
+            busy = [grant for grant in grants if grant._block_thread not in (None, thread)]
+            self._changed.notify_all()
+        self._release_all(idle, _RELEASE_TIMEOUT)
+        with self._changed:
+            for grant in busy:
+                self._changed.wait_for(lambda: not self._is_in_block(grant), grant._valid_until - _clock())
+            # A signal handler runs on top of its thread's wait, which cannot end before close returns.
+            self._changed.wait_for(lambda: set(self._waits.values()) <= {thread})
+            cleanups = list(self._cleanups)
+        for cleanup in cleanups:
+            cleanup.join()
+
+    def _is_in_block(self, grant: "_Grant") -> bool:
+        return any(lock._grant is grant and threads[0] is grant._block_thread for lock, threads in self._turns.items())
+
+    def _release_all(self, grants: "list[_Grant]", timeout: float) -> None:
+        """Release grants that are no longer renewed. If the cluster does not respond, their leases expire."""
+        for grant in grants:
+            time_left = grant._valid_until - _clock()
+            if time_left <= 0:
+                continue
+            try:
+                self._release(grant._path, grant._lease, min(time_left, timeout))
+            except LockLost:
+                pass  # it is gone already
+            except LockdError as e:
+                logging.getLogger("lockd").warning("release %s: no node has confirmed it: %s", grant._description, e)
+                if e._is_retryable:
+                    return  # each further lock would take as long
+            grant._valid_until = 0
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise ClientClosed("the client is closed")
+
+    @contextlib.contextmanager
+    def _waiting(self, cancellation: "_Cancellation") -> "Iterator[None]":
+        """Let close cancel the acquisition in the block, and wait for it."""
+        try:
+            with self._changed:
+                self._waits[cancellation] = threading.current_thread()
+                self._check_open()
+            yield
+        finally:
+            with self._changed:
+                self._waits.pop(cancellation, None)
+                self._changed.notify_all()
+
+    def _lock(self, names, wait, shared, limit, permits, on_lost, cancellation):
+        """Like lock, but raise _Cancelled if another thread cancels the wait before the grant arrives."""
         names = [_parse_name(name) for name in names]
         mode = "shared" if shared else "exclusive" if limit is None else "permit"
         terms = {"mode": mode, "limit": limit, "permits": permits}
@@ -160,14 +248,15 @@ class Client:
             path = "/v1/multilock/"
             body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in names]
         description = ", ".join("/".join(name) for name in names)
-        return Lock(self, description, path, body, wait, on_lost)
+        return Lock(self, description, path, body, wait, on_lost, cancellation)
 
     def _keep(self, lock):
         """Renew a lock until its end."""
         with self._changed:
+            self._check_open()
             if not self._has_thread:
                 # Without it, nobody would keep the lock: so the lock is added after that.
-                threading.Thread(target=self._keep_locks, daemon=True).start()
+                _Thread(target=self._keep_locks, daemon=True).start()
                 self._has_thread = True
             self._held.add(lock)
             self._changed.notify_all()
@@ -200,7 +289,7 @@ class Client:
         if renew_at > now:
             return renew_at
         # In a thread of its own, because a lock can expire meanwhile.
-        lane.is_renewing = _start_thread(lambda batch: self._renew(lane, batch), batch)
+        lane.is_renewing = _start_thread(lambda batch: self._renew(lane, batch), batch, _Thread)
         return math.inf if lane.is_renewing else now + self._ttl / 30
 
     def _renew(self, lane, batch):
@@ -262,7 +351,8 @@ class Lock:
     """
 
     def __init__(
-        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object
+        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object,
+        cancellation: "_Cancellation | None" = None,
     ) -> None:
         self._client = client
         self._description = description
@@ -272,7 +362,7 @@ class Lock:
         self._on_lost = on_lost
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
-        self._acquire(wait)
+        self._acquire(wait, cancellation)
 
     def __enter__(self) -> "Lock":
         end = math.inf if self._wait is None else _clock() + self._wait
@@ -324,9 +414,14 @@ class Lock:
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
         self._local.grant.release()
 
-    def _acquire(self, wait: "float | None") -> None:
+    def _acquire(self, wait: "float | None", cancellation: "_Cancellation | None" = None) -> None:
         """Take the lock, and renew it from now on."""
-        sent_at, answer = _Acquisition(self._client, self._description, self._path, self._body, wait).run()
+        cancellation = cancellation or _Cancellation()
+        with self._client._waiting(cancellation):
+            acquisition = _Acquisition(self._client, self._description, self._path, self._body, wait, cancellation)
+            self._hold(*acquisition.run())
+
+    def _hold(self, sent_at: float, answer: dict) -> None:
         on_lost = self._report_loss if self._on_lost else None
         grant = _Grant(self._client, self._description, self._path, sent_at, answer, on_lost)
         # In this order, a thread that passes check() cannot read the token of an earlier grant.
@@ -336,6 +431,10 @@ class Lock:
             self._client._keep(grant)
         except RuntimeError:  # the system allows no more threads
             grant.release()
+            raise
+        except ClientClosed:
+            grant._end_reason, grant._is_released = "the client was closed", True
+            self._client._release_all([grant], _RELEASE_TIMEOUT)
             raise
 
     def _report_loss(self, grant: "_Grant") -> None:
@@ -348,6 +447,7 @@ class Lock:
             threads = self._client._turns.setdefault(self, [])
             threads.append(thread)
             while threads[0] is not thread:
+                self._client._check_open()
                 time_left = end - _clock()
                 if time_left <= 0:
                     text = "lock %s: another thread is using this Lock" % self._description
@@ -466,6 +566,25 @@ class _Grant:
                 self._client._changed.notify_all()
 
 
+class _Cancellation:
+    """Lets another thread end one wait for a lock."""
+
+    def __init__(self) -> None:
+        self.is_cancelled = False
+        self.answers = queue.SimpleQueue()  # unlike a Queue, it is safe in a signal handler
+        self.cleanup = None  # the thread that releases a late grant
+
+    def cancel(self) -> None:
+        """End the wait, even if it has not begun yet. This never blocks."""
+        self.is_cancelled = True
+        self.answers.put((None, None))
+
+    def join(self) -> None:
+        """Wait until a wait that has ended has left nothing behind."""
+        if self.cleanup:
+            self.cleanup.join()
+
+
 class _Acquisition:
     """Requests under one Idempotency-Key, which stand for one place in the queue.
 
@@ -473,8 +592,9 @@ class _Acquisition:
     connection of the other one fails.
     """
 
-    def __init__(self, client, description, path, body, wait):
+    def __init__(self, client, description, path, body, wait, cancellation):
         self.client = client
+        self.cancellation = cancellation
         self.description = description
         self.path = path + "acquire"
         self.release_path = path
@@ -489,8 +609,9 @@ class _Acquisition:
         self.body = dict(body, wait=_format_duration(wait))
         self.key = uuid.uuid4().hex
         self.open_requests = []
-        self.answers = queue.Queue()  # pairs of a request and its answer or LockdError
+        self.answers = cancellation.answers  # pairs of a request and its answer or LockdError
         self.last_error = None
+        self.may_be_queued = False  # a request may have had an effect
 
     def run(self):
         """Return when the granted request was sent, and the grant."""
@@ -499,16 +620,30 @@ class _Acquisition:
         except BaseException as e:  # also KeyboardInterrupt
             for request in self.open_requests:
                 request.cancel()
-            if self.open_requests or e is not self.last_error or e._is_retryable:
+            if self.open_requests or self.may_be_queued and (e is not self.last_error or e._is_retryable):
                 # The locks may be granted at this very moment. The process ends after this thread.
-                threading.Thread(target=self.release_late_grant, daemon=False).start()
+                self.start_cleanup()
             if isinstance(e, LockdError):
                 e.args = ("lock %s: %s" % (self.description, e),)
             raise
 
+    def start_cleanup(self) -> None:
+        cleanup = _Thread(target=self.release_late_grant, daemon=False)
+        try:
+            cleanup.start()
+        except RuntimeError:  # the system allows no more threads, or the program is exiting
+            self.release_late_grant()
+            return
+        self.cancellation.cleanup = cleanup
+        with self.client._changed:
+            self.client._cleanups.add(cleanup)
+
     def wait_for_grant(self):
         refusal, failures, send_at = None, 0, _clock()
         while True:
+            if self.cancellation.is_cancelled:
+                self.client._check_open()
+                raise _Cancelled("the wait was cancelled")
             now = _clock()
             if now >= self.end + _NO_ANSWER_TIMEOUT:
                 raise refusal or self.last_error or LockdError("no node has answered in time")
@@ -523,6 +658,7 @@ class _Acquisition:
             now = _clock()
             if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
                 return request.sent_at, answer
+            self.may_be_queued = True
             self.open_requests.remove(request)
             if isinstance(answer, (dict, LockLost)):
                 # The locks were granted, and the lease has expired before the answer arrived. The
@@ -549,7 +685,7 @@ class _Acquisition:
         busy_nodes = [request.node for request in self.open_requests]
         request = _Request(self.client, self.path, self.body, self.request_wait + _CALL_TIMEOUT, self.key, busy_nodes)
         self.open_requests.append(request)
-        threading.Thread(target=request.deliver, args=(self.answers,), daemon=True).start()
+        _Thread(target=request.deliver, args=(self.answers,), daemon=True).start()
         last = self.end - self.request_wait
         if last <= now:
             return math.inf
@@ -638,10 +774,14 @@ class _Request:
                 pass  # the connection has ended
 
 
-def _start_thread(target, argument):
+class _Thread(threading.Thread):
+    """A thread that runs none of the program's code, and so does no work under a lock."""
+
+
+def _start_thread(target, argument, kind=threading.Thread):
     """Start a thread. Return False if the system allows no more threads at the moment."""
     try:
-        threading.Thread(target=target, args=(argument,), daemon=True).start()
+        kind(target=target, args=(argument,), daemon=True).start()
     except RuntimeError:
         return False
     return True
