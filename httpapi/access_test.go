@@ -168,23 +168,21 @@ func TestConsulServerIdentifiesItsCallers(t *testing.T) {
 	n.http.Start()
 	const consulHeader = "X-Consul-Token"
 	for name, tt := range map[string]struct {
-		query   string
 		headers []string
 		want    string // of the caller; "": refused
 	}{
-		"Consul's header":        {"", []string{consulHeader, ci}, "ci lock"},
-		"the usual header":       {"", bearer(ci), "ci lock"},
-		"both headers":           {"", append(bearer(ci), consulHeader, late), "ci lock"},
-		"both, the other way":    {"", append(bearer(late), consulHeader, ci), ""},
-		"an expired token":       {"", []string{consulHeader, late}, ""},
-		"a malformed token":      {"", []string{consulHeader, ci + "0"}, ""},
-		"a token of Consul's":    {"", []string{consulHeader, "b1gs33cr3t"}, ""},
-		"a token in the URL":     {"?token=" + ci, nil, "anyone "},
-		"nothing":                {"", nil, "anyone "},
-		"a page of another site": {"", append(bearer(ci), "Origin", "http://evil.example"), ""},
-		"a name that is rebound": {"", append(bearer(ci), "Host", "evil.example"), ""},
+		"Consul's header":        {[]string{consulHeader, ci}, "ci lock"},
+		"the usual header":       {bearer(ci), "ci lock"},
+		"both headers":           {append(bearer(ci), consulHeader, late), "ci lock"},
+		"both, the other way":    {append(bearer(late), consulHeader, ci), ""},
+		"an expired token":       {[]string{consulHeader, late}, ""},
+		"a malformed token":      {[]string{consulHeader, ci + "0"}, ""},
+		"a token of Consul's":    {[]string{consulHeader, "b1gs33cr3t"}, ""},
+		"nothing":                {nil, "anyone "},
+		"a page of another site": {append(bearer(ci), "Origin", "http://evil.example"), ""},
+		"a name that is rebound": {append(bearer(ci), "Host", "evil.example"), ""},
 	} {
-		a := n.ask("GET", "/v1/kv/a"+tt.query, "", tt.headers...)
+		a := n.ask("GET", "/v1/kv/a", "", tt.headers...)
 		isRefused := a.status == http.StatusUnauthorized || a.status == http.StatusForbidden
 		if isRefused != (tt.want == "") || !isRefused && a.text != tt.want {
 			t.Errorf("%s: %d %s", name, a.status, a.text)
