@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -49,20 +50,23 @@ func (x *requestContext) resolveLockParam(r *http.Request) error {
 	return nil
 }
 
+// pathToLock splits the path of a lock or of its web page before the name, if a slash follows.
+var pathToLock = regexp.MustCompile(`^(/v1/namespaces/[^/]{0,128}/locks/|/ui/locks/[^/]{0,128}/)(.*/.*)$`)
+
 // noRouteError returns errNoRoute for an escaped path. If the path looks like a lock name with a slash that was not
 // encoded, or that a proxy has decoded, the error shows the form that works in both cases.
 func noRouteError(path string) error {
-	rest, _ := strings.CutPrefix(path, "/v1/namespaces/")
-	namespace, name, _ := strings.Cut(rest, "/locks/")
-	if strings.Contains(namespace, "/") || !strings.Contains(name, "/") {
+	parts := pathToLock.FindStringSubmatch(path)
+	if parts == nil {
 		return errNoRoute
 	}
-	action := ""
-	if i := strings.LastIndexByte(name, '/'); slices.Contains(lockActions, name[i+1:]) {
+	prefix, name, action := parts[1], parts[2], ""
+	i := strings.LastIndexByte(name, '/')
+	if slices.Contains(lockActions, name[i+1:]) && !strings.HasPrefix(prefix, guard.WebPagesPath) {
 		name, action = name[:i], name[i:]
 	}
 	name, _ = url.PathUnescape(name) // URL.EscapedPath returns no wrong escapes
 	return fmt.Errorf("%w; a slash in the name of a lock is written %%2F, which some proxies decode; "+
-		"this form also works behind them: /v1/namespaces/%s/locks/-%s?lock=%s",
-		errNoRoute, guard.ShortenForError(namespace), action, guard.ShortenForError(url.QueryEscape(name)))
+		"this form also works behind them: %s-%s?lock=%s",
+		errNoRoute, prefix, action, guard.ShortenForError(url.QueryEscape(name)))
 }

@@ -84,6 +84,7 @@ func TestASlashInANameIsExplained(t *testing.T) {
 		"/v1/namespaces/t/locks/repo/main/acquire":      "/v1/namespaces/t/locks/-/acquire?lock=repo%2Fmain",
 		"/v1/namespaces/t/locks/a/b%20c/d/verify":       "/v1/namespaces/t/locks/-/verify?lock=a%2Fb+c%2Fd",
 		"/v1/namespaces/t/locks/repo/main":              "/v1/namespaces/t/locks/-?lock=repo%2Fmain",
+		"/ui/locks/t/repo/release":                      "/ui/locks/t/-?lock=repo%2Frelease",
 		"/v1/namespaces/t/lock/repo/acquire":            "",
 		"/v1/leases/a/locks/b/c":                        "",
 		"/v1/cluster/v1/namespaces/t/locks/a/b/acquire": "",

@@ -42,7 +42,8 @@ func (p *pages) showCluster(w http.ResponseWriter, r *http.Request) {
 	}
 	slices.Reverse(content.Ended)
 	content.Ended = content.Ended[:min(len(content.Ended), shownEndedChanges)]
-	p.render(w, http.StatusOK, "cluster.html", &page{Title: "Cluster", Path: "/ui/cluster", News: content.Health.Sentence, Content: &content})
+	shown := &page{Title: "Cluster", Path: "./cluster", News: content.Health.Sentence, Content: &content}
+	p.render(w, r, http.StatusOK, "cluster.html", shown)
 }
 
 // Part returns what a node does for a group.

@@ -52,10 +52,6 @@ func shorten(text string) string {
 	return string(runes[:shownHeadRunes]) + "…" + string(runes[len(runes)-shownEndRunes:])
 }
 
-func lockPath(l api.LockName) string {
-	return "/ui/locks/" + url.PathEscape(l.Namespace) + "/" + url.PathEscape(l.Lock)
-}
-
 // isSafeLink reports whether a text can be a link: an address of the web without a user name, in
 // ASCII alone. In others, the host that people read may not be the one that the browser opens.
 func isSafeLink(text string) bool {

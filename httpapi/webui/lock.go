@@ -60,14 +60,6 @@ const (
 	searchedEvents = 5_000
 )
 
-func visitedLock(r *http.Request) api.LockName {
-	name := api.LockName{Namespace: r.PathValue("namespace"), Lock: r.PathValue("lock")}
-	if query := r.URL.Query(); name.Lock == "-" && query.Has("lock") { // as in the REST API
-		name.Lock = query.Get("lock")
-	}
-	return name
-}
-
 func (p *pages) showLock(w http.ResponseWriter, r *http.Request) {
 	p.renderLock(w, r, http.StatusOK, nil)
 }
@@ -94,7 +86,8 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 		content.Holders = append(content.Holders, h)
 	}
 	content.Events, _ = rest.lastEvents(&content.LockState) // without them, the page still has the lock, and the notice
-	p.render(w, status, "lock.html", &page{Title: visibleText(name.Lock), Path: lockPath(name), News: content.news(), Content: &content})
+	shown := &page{Title: visibleText(name.Lock), Path: lockPath(name), News: content.news(), Content: &content}
+	p.render(w, r, status, "lock.html", shown)
 }
 
 func (c *lockContent) news() string {

@@ -54,7 +54,8 @@ func (p *pages) showLocks(w http.ResponseWriter, r *http.Request) {
 		p.renderProblem(w, r, err)
 		return
 	}
-	p.render(w, http.StatusOK, "locks.html", &page{Title: "Locks", Path: r.URL.RequestURI(), Search: content.Search, Content: &content})
+	shown := &page{Title: "Locks", Path: visitedPath(r), Search: content.Search, Content: &content}
+	p.render(w, r, http.StatusOK, "locks.html", shown)
 }
 
 // addLocks adds the locks that match the search, in order of name.
@@ -104,7 +105,7 @@ func (c *locksContent) addLocksOf(rest restCaller, namespace, prefix, after stri
 	c.Locks = append(c.Locks, answer.Locks...)
 	if answer.Next != "" {
 		next := url.Values{"search": {namespace + "/" + prefix}, "show": {c.Show}, "after": {answer.Next}}
-		c.More = append(c.More, link{Name: namespace + "/" + prefix, Path: "/ui/locks?" + next.Encode()})
+		c.More = append(c.More, link{Name: namespace + "/" + prefix, Path: "./locks?" + next.Encode()})
 	}
 	return nil
 }
@@ -112,7 +113,7 @@ func (c *locksContent) addLocksOf(rest restCaller, namespace, prefix, after stri
 // Filters returns the links above the list.
 func (c *locksContent) Filters() (filters []link) {
 	for _, f := range []struct{ name, show string }{{"All", ""}, {"Held", showHeld}, {"Waited for", showAwaited}} {
-		filters = append(filters, link{f.name, "/ui/locks?" + url.Values{"search": {c.Search}, "show": {f.show}}.Encode(), c.Show == f.show})
+		filters = append(filters, link{f.name, "./locks?" + url.Values{"search": {c.Search}, "show": {f.show}}.Encode(), c.Show == f.show})
 	}
 	return filters
 }

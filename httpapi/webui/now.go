@@ -62,7 +62,7 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 		content.Problem = err.Error() // the state of the cluster tells more than an empty page
 	}
 	content.addWaits(rest, waits)
-	p.render(w, http.StatusOK, "now.html", &page{Title: "Now", Path: "/ui/", News: content.news(), Content: &content})
+	p.render(w, r, http.StatusOK, "now.html", &page{Title: "Now", Path: "./", News: content.news(), Content: &content})
 }
 
 func (c restCaller) readWaits(limit int) (*api.Waits, error) {

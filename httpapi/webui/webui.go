@@ -34,7 +34,9 @@ var pageFiles embed.FS
 // page is the data of a template.
 type page struct {
 	Title string
-	// Path is the address of the page. The script reads it again and again.
+	// Base leads from the address of the request to /ui/. All links are relative to it.
+	Base string
+	// Path is the address of the page, relative to Base. The script reads it again and again.
 	Path string
 	// News tells people who cannot see the page what has changed. The script announces it when it
 	// differs from the last one, so it has no running times.
@@ -82,7 +84,7 @@ func NewWithWarning(rest http.Handler, isInsecure func() bool) http.Handler {
 // setSecurityHeaders lets a page load only files of this node, and lets no other page contain or
 // control it.
 func setSecurityHeaders(h http.Header) {
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; base-uri 'self'; frame-ancestors 'none'")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin")
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
@@ -102,7 +104,8 @@ func parsePages() map[string]*template.Template {
 	return templates
 }
 
-func (p *pages) render(w http.ResponseWriter, status int, name string, data *page) {
+func (p *pages) render(w http.ResponseWriter, r *http.Request, status int, name string, data *page) {
+	data.Base = basePath(r)
 	data.Now = time.Now()
 	data.IsInsecure = p.isInsecure()
 	var text bytes.Buffer
@@ -125,7 +128,8 @@ func (p *pages) renderProblem(w http.ResponseWriter, r *http.Request, err error)
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
 	title := problemTitle(refused.Status)
-	p.render(w, refused.Status, "problem.html", &page{Title: title, Path: r.URL.RequestURI(), Content: &problemContent{refused.Problem, title, r.Header["Authorization"] != nil}})
+	content := &problemContent{refused.Problem, title, r.Header["Authorization"] != nil}
+	p.render(w, r, refused.Status, "problem.html", &page{Title: title, Path: visitedPath(r), Content: content})
 }
 
 // problemContent explains an answer other than success.

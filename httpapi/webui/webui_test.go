@@ -130,9 +130,9 @@ func TestPages(t *testing.T) {
 	for path, texts := range map[string][]string{
 		"/ui/":                               {"All 2 groups have a leader. One node may fail.", "26 minutes</time>", "bob</bdi> <span class=\"detail\">and 1 other<", "silent for <time"},
 		lockPage:                             {"alice", "silent for", "26 minutes</time>", "gets it 30 s later", "got the lock"},
-		"/ui/locks":                          {"href=\"" + lockPage + "\"", "alice"},
+		"/ui/locks":                          {`href="./locks/jobs/nightly"`, "alice"},
 		"/ui/locks?search=jobs/":             {"alice"},
-		"/ui/locks?search=nigh&show=awaited": {"href=\"" + lockPage + "\"", "alice"},
+		"/ui/locks?search=nigh&show=awaited": {`href="./locks/jobs/nightly"`, "alice"},
 		"/ui/cluster":                        {"leads", "follows", "group 1: 100 %", `remove n4</th> <td data-label="Progress"><progress max="8" value="3"></progress> 3 of 8 replicas`, "add groups 3</th> <td>done <time"},
 	} {
 		answer, html := visit(t, newFakeREST(t), httptest.NewRequest("GET", path, nil))
@@ -158,14 +158,14 @@ func TestTextsOfStrangers(t *testing.T) {
 		markup: markup, "1": "javascript:alert(1)", "2": "https://bank.example@evil.example/", "3": "https://b\u0430nk.example/", "4": `https://ci.example/?a="><b>&c`, "5": "data:text/html,x",
 	}
 	f.lock.Queue[0].Metadata = h.Metadata
-	for _, path := range []string{"/ui/", "/ui/locks", lockPath(f.lock.LockName)} {
+	for _, path := range []string{"/ui/", "/ui/locks", "/ui" + lockPath(f.lock.LockName)[1:]} {
 		answer, html := visit(t, f, httptest.NewRequest("GET", path, nil))
 		if answer.Code != http.StatusOK || strings.Contains(html, markup) || strings.Contains(html, "\u202e") || strings.Count(html, "<script") != 1 {
 			t.Errorf("%s: status %d, %s", path, answer.Code, html)
 		}
-		mustContain(t, html, "/ui/locks/jobs/a%2F%2F..%2Fb%22%3C%2Fbdi%3E%3Cscript%3E")
+		mustContain(t, html, "./locks/jobs/-?lock=a%2F%2F..%2Fb%22%3C%2Fbdi%3E%3Cscript%3E")
 	}
-	_, html := visit(t, f, httptest.NewRequest("GET", lockPath(f.lock.LockName), nil))
+	_, html := visit(t, f, httptest.NewRequest("GET", "/ui"+lockPath(f.lock.LockName)[1:], nil))
 	mustContain(t, html, "[U&#43;202E]txt.exe", `rel="noopener noreferrer nofollow"`)
 	if n := strings.Count(html, "noreferrer"); n != 2 { // of the holder and of the queue
 		t.Errorf("%d links: %s", n, html)

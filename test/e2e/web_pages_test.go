@@ -115,7 +115,7 @@ func TestWebPagesAskForAToken(t *testing.T) {
 	tab.Type(c.adminToken)
 	tab.Press(kb.Enter)
 	tab.AwaitText("Held by alice")
-	focusByKeyboard(t, tab, "header a[href=\"/ui/cluster\"]")
+	focusByKeyboard(t, tab, "header a[href=\"./cluster\"]")
 	tab.Press(kb.Enter)
 	tab.AwaitText("Groups")
 	if stored := tab.Eval("document.cookie + JSON.stringify({...localStorage, ...sessionStorage}) + location.href"); strings.Contains(stored, c.adminToken) {

@@ -10,6 +10,11 @@ let isRefreshing = false;
 
 document.documentElement.classList.add('scripted');
 
+// All links are relative to the base, which is itself relative to the first address. Make it absolute, because the
+// address changes with each visit.
+const base = new URL(document.baseURI);
+document.querySelector('base').href = base;
+
 // load asks for a page. It returns its document with the status, or null if a later request has replaced
 // this one.
 async function load(path, options = {}) {
@@ -18,7 +23,8 @@ async function load(path, options = {}) {
   const answer = await fetch(path, {...options, headers, signal: AbortSignal.timeout(15000)});
   const text = await answer.text();
   if (!(answer.headers.get('Content-Type') || '').startsWith('text/html')) {
-    throw new Error('status ' + answer.status);
+    const isProblem = answer.headers.get('Content-Type') === 'application/problem+json'; // else it is from a proxy
+    throw new Error(isProblem ? JSON.parse(text).detail : 'status ' + answer.status);
   }
   if (request !== latestRequest) return null;
   return Object.assign(new DOMParser().parseFromString(text, 'text/html'), {status: answer.status});
@@ -31,13 +37,14 @@ function show(page) {
   if (news !== main().dataset.news) announced.textContent = news;
   main().replaceWith(page.getElementById('main'));
   document.title = page.title;
+  document.querySelector('.skip').href = main().dataset.path + '#main';
   markPresentPage();
 }
 
 function markPresentPage() {
-  const path = new URL(main().dataset.path, location.href).pathname;
+  const path = new URL(main().dataset.path, base).pathname;
   for (const link of document.querySelectorAll('header nav a')) {
-    const here = link.pathname === '/ui/' ? path === '/ui/' : path.startsWith(link.pathname);
+    const here = link.pathname === base.pathname ? path === base.pathname : path.startsWith(link.pathname);
     here ? link.setAttribute('aria-current', 'page') : link.removeAttribute('aria-current');
   }
 }
@@ -49,8 +56,8 @@ async function visit(path, options) {
     const page = await load(path, options);
     if (!page) return;
     show(page);
-    const address = main().dataset.path;
-    if (address !== location.pathname + location.search) history.pushState(null, '', address);
+    const address = new URL(main().dataset.path, base);
+    if (address.pathname + address.search !== location.pathname + location.search) history.pushState(null, '', address);
     document.getElementById('search').value = page.getElementById('search').value;
     scrollTo(0, 0);
     (main().querySelector('[role=alert], #token') || main()).focus();
@@ -115,7 +122,7 @@ function tick() {
 }
 
 document.addEventListener('click', event => {
-  const link = event.target.closest('a[href^="/ui/"]');
+  const link = event.target.closest('a[href^="./"]:not(.skip)');
   if (!link || event.button || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;
   event.preventDefault();
   visit(link.getAttribute('href'));
