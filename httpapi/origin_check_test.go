@@ -83,3 +83,11 @@ func TestARefusedHostIsToldTheFlag(t *testing.T) {
 		t.Errorf("detail %q", detail)
 	}
 }
+
+func TestAPageBehindAProxyIsToldTheFlag(t *testing.T) {
+	a := start(t, new(fakeService)).ask("POST", acquirePath, "", "Origin", "http://proxy.example:81")
+	detail := a.wantProblem(http.StatusForbidden, "forbidden")["detail"].(string)
+	if !strings.Contains(detail, `"proxy.example"`) || !strings.Contains(detail, "--allowed-hosts") {
+		t.Errorf("detail %q", detail)
+	}
+}

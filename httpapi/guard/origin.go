@@ -40,9 +40,20 @@ func (g *Guard) CheckHostAndOrigin(r *http.Request) error {
 		return nil
 	}
 	if origin := r.Header["Origin"]; len(origin) > 0 && !g.isSameOrigin(origin[0], r.Host) {
-		return ErrCrossOrigin
+		return crossOriginError(origin[0])
 	}
 	return nil
+}
+
+// crossOriginError returns ErrCrossOrigin with advice. Over plain HTTP, a browser sends no Sec-Fetch-Site, so the
+// node's own pages look foreign behind a proxy that replaces Host, as nginx does by default.
+func crossOriginError(origin string) error {
+	u, err := url.Parse(origin)
+	if err != nil || u.Host == "" {
+		return ErrCrossOrigin
+	}
+	return fmt.Errorf("%w; if %q is your proxy for this node, add that name to --allowed-hosts",
+		ErrCrossOrigin, ShortenForError(u.Hostname()))
 }
 
 // CheckHost returns UnknownHostError unless Host names this node, whoever has sent the request.
