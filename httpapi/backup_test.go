@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"syscall"
 	"testing"
 
 	"lockd/api"
@@ -15,6 +16,9 @@ func TestBackupIsAnArchive(t *testing.T) {
 	a := n.ask("GET", "/v1/cluster/backup", "", "X-Request-Id", "r-1")
 	if a.status != http.StatusOK || a.text != "PK" || a.header.Get("Content-Type") != "application/zip" {
 		t.Errorf("%d %v %q", a.status, a.header, a.text)
+	}
+	if a.header.Get("X-Accel-Buffering") != "no" {
+		t.Error("nginx may write the backup to its disk")
 	}
 	n.wantAudit(`"action":"backup","outcome":"done","request_id":"r-1"`)
 
@@ -37,6 +41,18 @@ func TestBackupThatFailsIsCutShort(t *testing.T) {
 	res := n.open(t.Context(), "GET", "/v1/cluster/backup", "")
 	defer res.Body.Close()
 	if read, err := io.ReadAll(res.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("%d bytes, %v", len(read), err)
+	}
+}
+
+// In HTTP/1.0, which nginx uses by default, a body ends with the connection. Only a reset shows that it is incomplete.
+func TestBackupThatFailsResetsAnHTTP10Connection(t *testing.T) {
+	n := start(t, &fakeService{backup: func(_ context.Context, w io.Writer) error {
+		w.Write(make([]byte, 64<<10))
+		return errors.New("the leader has gone")
+	}})
+	read, err := io.ReadAll(n.raw("GET /v1/cluster/backup HTTP/1.0\r\n\r\n"))
+	if !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("%d bytes, %v", len(read), err)
 	}
 }

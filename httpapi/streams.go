@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/guard"
 	"lockd/lease/leasepb"
 )
 
@@ -44,7 +46,6 @@ func (s *Server) getEvents(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	x.Header()["X-Accel-Buffering"] = []string{"no"} // nginx would otherwise collect events until its buffer is full
 	x.beginStream("text/event-stream")
 	x.response.buffer = append(x.response.buffer[:0], ": watching\n\n"...)
 	wroteAt := time.Now()
@@ -83,6 +84,8 @@ func parseEventsRead(x *requestContext, r *http.Request) (api.EventsRead, error)
 // beginStream sends the header of a response of unknown length.
 func (x *requestContext) beginStream(contentType string) {
 	x.Header()["Content-Type"] = []string{contentType}
+	// nginx would otherwise collect events until its buffer is full, and write backups, which have keys, to its disk.
+	x.Header()["X-Accel-Buffering"] = []string{"no"}
 	x.WriteHeader(http.StatusOK)
 	x.reportToMetrics()
 }
@@ -156,6 +159,10 @@ func (s *Server) getBackup(x *requestContext, r *http.Request) error {
 		err = write(&to)
 	}
 	if err != nil && x.statusCode != 0 {
+		// nginx speaks HTTP/1.0 by default. That has no chunks, so an orderly close would mark the archive as complete.
+		if !r.ProtoAtLeast(1, 1) {
+			err = errors.Join(err, guard.ResetConnection(ctx))
+		}
 		s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).Msg("the backup was interrupted")
 		panic(http.ErrAbortHandler)
 	}

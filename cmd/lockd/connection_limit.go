@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/rs/zerolog"
+
+	"lockd/httpapi/guard"
 )
 
 // fileLimits divides the files that the process may open. At least a quarter is left for
@@ -157,6 +159,17 @@ func (c *limitedConn) SyscallConn() (syscall.RawConn, error) {
 	}
 	return conn.SyscallConn()
 }
+
+// SetLinger is that of net.TCPConn, so that package httpapi can reset the connection.
+func (c *limitedConn) SetLinger(seconds int) error {
+	conn, ok := c.Conn.(*net.TCPConn)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return conn.SetLinger(seconds)
+}
+
+var _ guard.ResettableConn = (*limitedConn)(nil)
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {

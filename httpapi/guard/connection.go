@@ -2,6 +2,7 @@ package guard
 
 import (
 	"context"
+	"errors"
 	"net"
 	"syscall"
 )
@@ -14,6 +15,22 @@ func connectionContext(ctx context.Context, c net.Conn) context.Context {
 		c = encrypted.NetConn()
 	}
 	return context.WithValue(ctx, connectionContextKey{}, c)
+}
+
+// ResettableConn is a *net.TCPConn, or a wrapper of one that supports ResetConnection.
+type ResettableConn interface {
+	net.Conn
+	SetLinger(seconds int) error
+}
+
+// ResetConnection closes the TCP connection of a request with a reset, which the client cannot take for the end of
+// a response. It does nothing to other kinds of connections.
+func ResetConnection(ctx context.Context) error {
+	c, ok := ctx.Value(connectionContextKey{}).(ResettableConn)
+	if !ok {
+		return nil
+	}
+	return errors.Join(c.SetLinger(0), c.Close())
 }
 
 // ClientHasClosed asks the kernel whether the client of a request has closed its side of
