@@ -50,7 +50,7 @@ var buildOnce = sync.OnceValues(func() (output []byte, err error) {
 	// The system writes the new binaries to the disk much later, and would delay the fsyncs of
 	// the nodes then.
 	defer syscall.Sync()
-	root, err := repositoryRoot()
+	root, err := RepositoryRoot()
 	if err != nil {
 		return nil, err
 	}

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// repositoryRoot returns the directory of the module lockd. Tests in other modules build there,
+// RepositoryRoot returns the directory of the module lockd. Tests in other modules build there,
 // so that the binary has the dependencies of the product and not those of the test.
-func repositoryRoot() (string, error) {
+func RepositoryRoot() (string, error) {
 	return commandOutput("go", "list", "-m", "-f", "{{.Dir}}", "lockd")
 }
 
@@ -41,7 +41,7 @@ func CommitSource(t T, commit string) string {
 }
 
 func extractCommit(commit string) (dir string, err error) {
-	root, err := repositoryRoot()
+	root, err := RepositoryRoot()
 	if err != nil {
 		return "", err
 	}
