@@ -1,6 +1,7 @@
 package consulapi
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -22,10 +23,12 @@ func TestCallersNeedRules(t *testing.T) {
 	}{
 		"no rules":          {nil, nil},
 		"another verb":      {[]string{"metrics"}, []string{"info", "renew", "destroy", "self"}},
-		"another lock":      {[]string{"lock:old/b"}, []string{"create", "info", "renew", "destroy", "self"}},
+		"another lock":      {[]string{"lock:old/b"}, []string{"create", "register", "info", "renew", "destroy", "self"}},
 		"another namespace": {[]string{"lock:new"}, []string{"info", "renew", "destroy", "self"}},
 		"read":              {[]string{"read:old"}, []string{"get", "info", "renew", "destroy", "self"}},
-		"lock":              {[]string{"lock:old/a"}, []string{"get", "acquire", "release", "delete", "create", "info", "renew", "destroy", "self"}},
+		"lock": {[]string{"lock:old/a"}, []string{
+			"get", "acquire", "release", "delete", "create", "register", "info", "renew", "destroy", "self",
+		}},
 	} {
 		rules, err := access.ParseRules(tt.rules)
 		if err != nil {
@@ -39,6 +42,7 @@ func TestCallersNeedRules(t *testing.T) {
 			"get": "GET /v1/kv/a", "acquire": "PUT /v1/kv/a?acquire=" + testSession, "release": "PUT /v1/kv/a?release=" + testSession, "delete": "DELETE /v1/kv/a",
 			"create": "PUT /v1/session/create", "info": "GET /v1/session/info/" + testSession, "renew": "PUT /v1/session/renew/" + testSession,
 			"destroy": "PUT /v1/session/destroy/" + testSession, "self": "GET /v1/agent/self",
+			"register": "PUT /v1/catalog/register",
 		} {
 			s := newTestServer(new(fakeService))
 			status := sendAs(t, s, access.Caller{Name: "ci", Rules: rules}, request, "").StatusCode
@@ -99,6 +103,23 @@ func TestOnlyNewSessionsAndLocksAreLimited(t *testing.T) {
 		response := sendAs(t, s, access.Operator("ci"), request, "")
 		if body := readBody(t, response); response.StatusCode != status || (status == 500) != (body == "quota exceeded: slower, ci") {
 			t.Errorf("%s: %d %s, want %d", request, response.StatusCode, body, status)
+		}
+	}
+}
+
+// A client that appends "?token=" to a URL with a query, or escapes the question mark, misplaces its token.
+func TestErrorsHideMisplacedTokens(t *testing.T) {
+	token, _, _ := access.NewToken([access.TokenRandomBytes]byte{1})
+	for request, serviceErr := range map[string]error{
+		"PUT /v1/kv/a?acquire=" + testSession + "?token=":    lease.ErrLeaseNotFound,
+		"PUT /v1/session/renew/" + testSession + "%3Ftoken=": lease.ErrLeaseNotFound,
+		"GET /v1/kv/a%3Ftoken=":                              errors.New("unexpected"),
+	} {
+		var log strings.Builder
+		s := New(Config{Namespace: "old", Logger: zerolog.New(&log)}, &fakeService{err: serviceErr})
+		output := readBody(t, send(t, s, request+token, "")) + log.String()
+		if strings.Contains(output, token) || !strings.Contains(output, "token=(secret)") {
+			t.Errorf("%s: %s", request, output)
 		}
 	}
 }

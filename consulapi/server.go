@@ -8,7 +8,7 @@
 //
 // Rules that it keeps:
 //  1. Requests are read as loosely as Consul reads them: unknown parameters are ignored.
-//     A parameter that would change the meaning of a request, such as cas, is refused.
+//     A parameter that would change the meaning of a request, such as cas or dc, is refused.
 //  2. A temporary error is a 500 and never a 503, because api.Lock of Consul's Go client
 //     repeats a read only after a 500.
 //  3. The id of a session is no secret, as in Consul: every reader of a key sees it. It
@@ -26,6 +26,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"strings"
@@ -85,6 +86,7 @@ func New(cfg Config, svc Service) *Server {
 		{http.MethodPut, "/v1/session/destroy/", anyRule, s.destroySession},
 		{http.MethodGet, "/v1/session/info/", anyRule, s.getSession},
 		{http.MethodGet, "/v1/agent/self", anyRule, s.getAgent},
+		{http.MethodPut, "/v1/catalog/register", access.Lock, s.registerNode},
 		{http.MethodGet, "/v1/status/leader", anyRule, s.getLeader},
 	}
 	return s
@@ -144,7 +146,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) error {
-	if err := refuseEnterpriseParams(r); err != nil {
+	if err := checkSelectors(r); err != nil {
 		return err
 	}
 	refusal := errNoRoute
@@ -175,14 +177,13 @@ func (s *Server) countRequest(r *http.Request) error {
 	return s.cfg.CountRequest(&c)
 }
 
-// refuseEnterpriseParams refuses the parameters that select another set of keys. If they
-// were ignored, two programs with different locks would share one.
-func refuseEnterpriseParams(r *http.Request) error {
-	q := r.URL.Query()
-	for _, name := range []string{"ns", "partition"} {
-		if value := q.Get(name); value != "" && value != "default" {
-			return refuseRequest("lockd serves no %s of Consul Enterprise: all keys are in one set; remove the parameter %s", name, name)
-		}
+const maxJSONBodyBytes = 64 << 10
+
+// decodeBody reads the JSON body of a request into value. An empty body leaves value unchanged.
+func decodeBody(w http.ResponseWriter, r *http.Request, value any) error {
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxJSONBodyBytes)).Decode(value)
+	if err != nil && err != io.EOF {
+		return refuseRequest("Request decode failed: %v", err)
 	}
 	return nil
 }
@@ -195,28 +196,6 @@ func replyJSON(w http.ResponseWriter, value any) error {
 	w.Header().Set("Content-Type", "application/json")
 	w.Write(encoded) // an error means that the client has disconnected
 	return nil
-}
-
-// getAgent describes this node as the Consul agent that the program expects. The command
-// consul lock asks for it first.
-func (s *Server) getAgent(w http.ResponseWriter, _ *http.Request, _ string) error {
-	return replyJSON(w, map[string]any{
-		"Config": map[string]any{"Datacenter": datacenter, "NodeName": s.cfg.NodeName, "Server": true, "Version": s.cfg.Version},
-		"Member": map[string]any{"Name": s.cfg.NodeName},
-	})
-}
-
-// datacenter is Consul's default name of a data centre.
-const datacenter = "dc1"
-
-// getLeader names the node that leads the group of the keys, or "" if there is none. Consul
-// gives an address here, but its clients only check whether the text is empty.
-func (s *Server) getLeader(w http.ResponseWriter, r *http.Request, _ string) error {
-	location, err := s.service.LocateNamespace(r.Context(), s.cfg.Namespace)
-	if err != nil {
-		return err
-	}
-	return replyJSON(w, location.Leader)
 }
 
 // Service is the part of the cluster that sessions and keys need. Its methods are safe for
@@ -257,7 +236,8 @@ func isTemporary(err error) bool {
 	return errors.As(err, new(*api.UnavailableError)) || slices.ContainsFunc(temporaryErrors, func(e error) bool { return errors.Is(err, e) })
 }
 
-// replyError sends the response for an error as plain text, as Consul does.
+// replyError sends the response for an error as plain text, as Consul does. Errors may quote
+// the request, and a client that appends "?token=" to a URL can put its token into any part of it.
 func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
 	status := http.StatusInternalServerError
 	var refused *requestError
@@ -269,8 +249,9 @@ func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
 			s.cfg.AuditLog.CountRefusal(audit.Entry{Caller: c.Name, Address: r.RemoteAddr, Action: "request", Outcome: "forbidden", Reason: err.Error()})
 		}
 	case !isTemporary(err):
-		s.cfg.Logger.Error().Err(err).Str("method", r.Method).Str("path", r.URL.Path).Msg("unexpected error")
+		path := access.HideSecrets(r.URL.Path)
+		s.cfg.Logger.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("unexpected error")
 		err = errors.New("this is a fault of the service; its log has more")
 	}
-	http.Error(w, err.Error(), status)
+	http.Error(w, access.HideSecrets(err.Error()), status)
 }

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -61,13 +60,11 @@ func reportedTTL(view *leasepb.LeaseView) time.Duration {
 	return time.Duration(view.TtlMs) * time.Millisecond
 }
 
-const (
-	maxSessionBodyBytes = 64 << 10
-	maxOwnerBytes       = 256 // as in the REST API
-)
+const maxOwnerBytes = 256 // as in the REST API
 
 // sessionRequest is the body of a create. The checks and the node of a session are ignored.
 type sessionRequest struct {
+	selectorFields
 	Name      string
 	TTL       string
 	Behavior  string
@@ -149,9 +146,11 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request, _ string)
 		return err
 	}
 	req := sessionRequest{LockDelay: lockDelay(defaultLockDelay)}
-	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxSessionBodyBytes)).Decode(&req)
-	if err != nil && err != io.EOF { // a session with all defaults needs no body
-		return refuseRequest("Request decode failed: %v", err)
+	if err := decodeBody(w, r, &req); err != nil { // a session with all defaults needs no body
+		return err
+	}
+	if err := req.selectorFields.check(); err != nil {
+		return err
 	}
 	created, err := req.newLease()
 	if err != nil {
