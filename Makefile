@@ -36,7 +36,7 @@ lint:
 # The linters are Debian's.
 lint-scripts:
 	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh
-	/usr/bin/flake8 --max-line-length 120 test/lifetime/driver.py
+	/usr/bin/flake8 --max-line-length 120 test/lifetime/driver.py test/consul/testdata
 	MYPYPATH=client/python /usr/bin/mypy --strict --allow-untyped-calls --follow-imports silent \
 		--cache-dir /dev/null test/lifetime/driver.py
 

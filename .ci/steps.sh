@@ -54,7 +54,7 @@ finish() {
   exit 0
 }
 
-# install_tools installs the Debian packages whose commands are missing.
+# install_tools installs the Debian packages whose commands or Python modules are missing.
 install_tools() {
   local tool missing=()
   for tool in protoc:protobuf-compiler promtool:prometheus make:make curl:curl openssl:openssl python3:python3 \
@@ -63,9 +63,22 @@ install_tools() {
     jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
-  [ ${#missing[@]} -gt 0 ] || return 0
-  printf 'installing %s\n' "${missing[*]}"
-  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null
+  for tool in consul tooz; do
+    [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
+  done
+  if [ ${#missing[@]} -gt 0 ]; then
+    printf 'installing %s\n' "${missing[*]}"
+    apt-get update -qq || return 1
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null || return 1
+  fi
+  unpack_package python3-consul2 # tooz needs it, but it conflicts with python3-consul
+}
+
+# unpack_package puts the files of a Debian package under /opt/PACKAGE, unless they are there.
+unpack_package() {
+  [ ! -d "/opt/$1" ] || return 0
+  printf 'unpacking %s\n' "$1"
+  apt-get update -qq && (cd "$logs" && apt-get download -qq "$1") && dpkg-deb --extract "$logs/$1"_*.deb "/opt/$1"
 }
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
