@@ -1,9 +1,12 @@
 package supervisor
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -17,6 +20,8 @@ type process struct {
 	id, parent int
 	name       string
 }
+
+func (p process) String() string { return fmt.Sprintf("%d (%q)", p.id, p.name) }
 
 // descendants are a process that this one has started, and all that it starts. A
 // program can have them only once, since they include all its children.
@@ -33,12 +38,37 @@ func startDescendants(cmd *exec.Cmd, report func(string), onStop func(stopped bo
 	if err := becomeSubreaper(); err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
-	if err := cmd.Start(); err != nil {
+	err := cmd.Start()
+	if errors.Is(err, syscall.ENOEXEC) && isText(cmd.Path) {
+		err = startWithShell(cmd)
+	}
+	if err != nil {
 		return nil, err
 	}
 	d := &descendants{make(chan syscall.WaitStatus, 1), make(chan struct{}), report, make(map[int]bool)}
 	go d.reap(cmd.Process.Pid, onStop)
 	return d, nil
+}
+
+// isText reports whether a file's first line looks like a script's, and not like a program for another machine.
+func isText(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	line, _ := bufio.NewReader(file).ReadSlice('\n') // the part that was read is enough
+	return !slices.Contains(line, 0)
+}
+
+// startWithShell starts a script without a "#!" line, as shells and execvp(3) do.
+func startWithShell(cmd *exec.Cmd) error {
+	shell := exec.Command("/bin/sh", append([]string{"--", cmd.Path}, cmd.Args[1:]...)...)
+	shell.Stdin, shell.Stdout, shell.Stderr = cmd.Stdin, cmd.Stdout, cmd.Stderr
+	shell.Env, shell.SysProcAttr = cmd.Env, cmd.SysProcAttr
+	err := shell.Start()
+	cmd.Process = shell.Process
+	return err
 }
 
 // reap collects the exit statuses of all children, and of the orphans that become
@@ -60,16 +90,22 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 	}
 }
 
-// signal sends signals to all processes.
-func (d *descendants) signal(signals ...syscall.Signal) {
+// list returns all processes that are left.
+func (d *descendants) list() []process {
 	all, err := listProcesses()
 	if err != nil {
 		d.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
 	}
-	for _, p := range descendantsOf(syscall.Getpid(), all) {
+	return descendantsOf(syscall.Getpid(), all)
+}
+
+// signal sends signals to all processes.
+func (d *descendants) signal(signals ...syscall.Signal) {
+	for _, p := range d.list() {
 		for _, signal := range signals {
 			if err := syscall.Kill(p.id, signal); errors.Is(err, syscall.EPERM) {
-				d.reportOnce(p.id, fmt.Sprintf("process %d (%s) belongs to another user and cannot be ended; waiting until it has ended by itself", p.id, p.name))
+				d.reportOnce(p.id, fmt.Sprintf(
+					"process %v belongs to another user and cannot be ended; waiting until it has ended by itself", p))
 			}
 		}
 	}

@@ -6,22 +6,20 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
 
 // Supervisor runs a command in a process that Watch has started.
 type Supervisor struct {
-	group      int         // process group for the command, or 0 for a new one
-	job        *os.Process // the watchdog if a shell waits for it, else nil
-	permission permission
-	signals    chan forwardedSignal // closed when the watchdog has died
-}
-
-// forwardedSignal is a signal that the watchdog got.
-type forwardedSignal struct {
-	syscall.Signal
-	fromTerminal bool // the command got it too
+	group       int         // process group for the command, or 0 for a new one
+	job         *os.Process // the watchdog if a shell waits for it, else nil
+	permission  permission
+	sharedFile  *os.File             // of permission; stays open for nested supervisors
+	ignoresTTOU bool                 // this process was started to ignore SIGTTOU
+	signals     chan forwardedSignal // closed when the watchdog has died
 }
 
 // FromWatchdog returns the supervisor if Watch has started this process, and else nil.
@@ -37,14 +35,19 @@ func FromWatchdog() (*Supervisor, error) {
 	for _, descriptor := range []int{signals, shared} {
 		syscall.CloseOnExec(descriptor) // the command must not keep them open
 	}
-	permission, err := openPermission(os.NewFile(uintptr(shared), "permission"))
+	sharedFile := os.NewFile(uintptr(shared), "permission")
+	permission, err := openPermission(sharedFile)
 	if err != nil {
 		return nil, err
 	}
-	// The signals are for the watchdog, which forwards them.
-	signal.Notify(make(chan os.Signal, 1), signalsNotIgnored()...)
+	s := &Supervisor{
+		group: group, permission: permission, sharedFile: sharedFile,
+		ignoresTTOU: isIgnored(syscall.SIGTTOU), signals: make(chan forwardedSignal),
+	}
+	// The signals are for the watchdog, which forwards them. SIGABRT still shows where this process hangs.
+	isAbort := func(s os.Signal) bool { return s == syscall.SIGABRT }
+	signal.Notify(make(chan os.Signal, 1), slices.DeleteFunc(forwardedSignals(), isAbort)...)
 	signal.Ignore(syscall.SIGTTOU) // messages may appear although the command has the terminal
-	s := &Supervisor{group: group, permission: permission, signals: make(chan forwardedSignal)}
 	if job != 0 {
 		if s.job, err = os.FindProcess(job); err != nil {
 			return nil, err
@@ -61,7 +64,7 @@ func (s *Supervisor) readSignals(from *os.File) {
 		if _, err := from.Read(code[:]); err != nil {
 			return
 		}
-		s.signals <- forwardedSignal{syscall.Signal(code[0] &^ fromTerminal), code[0]&fromTerminal != 0}
+		s.signals <- decodeSignal(code[0])
 	}
 }
 
@@ -82,15 +85,18 @@ func (s *Supervisor) Prepare(prepare func(context.Context) error) error {
 		case err := <-prepared:
 			return err
 		case received, open := <-s.signals:
-			if received.Signal == syscall.SIGTSTP {
+			switch {
+			case !open:
+				received.Signal = syscall.SIGKILL
+			case isStopSignal(received.Signal):
 				s.stopJob(true)
 				continue
-			}
-			if !open {
-				received.Signal = syscall.SIGKILL
+			case received.Signal == syscall.SIGCONT, received.Signal == syscall.SIGWINCH:
+				continue // they do not kill a process
 			}
 			cancel()
 			<-prepared
+			s.permission.fatalSignal.Store(int64(received.Signal))
 			return SignalError{received.Signal}
 		}
 	}
@@ -112,18 +118,22 @@ func (s *Supervisor) stopJob(stop bool) {
 type Limits struct {
 	// Remaining returns for how long the command may run on. The time may grow again.
 	Remaining func() time.Duration
-	// Grace is the time between SIGTERM and SIGKILL, both when the permission ends and
-	// when the command has ended and left processes behind.
+	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
+	// finish before SIGTERM. Neither extends the permission.
 	Grace time.Duration
+	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
+	IsNested bool
+	// MaxTime is the time from the command's start until SIGTERM, or 0 for no limit.
+	MaxTime time.Duration
 	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
 	// the time until SIGKILL.
 	OnExpiry func(left time.Duration)
-	// Report gets messages about processes that cannot be ended.
+	// Report gets messages about processes that are stopped early, or cannot be stopped.
 	Report func(text string)
 }
 
 // Run runs the command until nothing is left of it, and returns its exit status: 128+n
-// after signal n, and StatusExpired if it was ended because the permission was over. The
+// after signal n, StatusExpired if it was ended because the permission was over, or StatusTimedOut. The
 // error tells that the command could not be started.
 func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, err error) {
 	status, err = s.runUntilGone(cmd, limits)
@@ -140,34 +150,60 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 		limits.OnExpiry(0)
 		return StatusExpired, nil
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: s.group}
-	signal.Reset(syscall.SIGTTOU) // the command would ignore it too
-	d, err := startDescendants(cmd, limits.Report, s.stopJob)
-	signal.Ignore(syscall.SIGTTOU)
+	var isStopped atomic.Bool
+	d, err := s.start(cmd, limits.Report, func(stopped bool) {
+		isStopped.Store(stopped)
+		s.stopJob(stopped)
+	})
 	if err != nil {
 		return 0, err
 	}
-	r := run{Limits: limits, descendants: d, killAt: unlimited}
+	r := newRun(limits, d, readClock())
 	for {
 		now, remaining := s.updatePermission(r.Remaining)
-		pause := r.endIfDue(now, remaining)
+		pause := min(r.endIfDue(now, remaining), r.checkOwnersIfDue(now))
 		select {
 		case <-r.allGone:
-			return r.exitStatus(), nil
-		case r.status = <-r.ended:
-			select {
-			case <-r.allGone: // as after most commands: it saves the time to list all processes
-			case <-time.After(time.Millisecond):
-				r.terminate(now)
+			status := r.exitStatus()
+			if r.status.Signaled() {
+				s.permission.fatalSignal.Store(int64(r.status.Signal()))
 			}
+			return status, nil
+		case status := <-r.ended:
+			r.commandExited(status, readClock())
 		case received, open := <-s.signals:
 			if !open { // the watchdog has died
 				s.signals, r.killAt = nil, now
-			} else if !received.fromTerminal {
-				_ = cmd.Process.Signal(received.Signal) // it may have ended
+			} else if received.Signal != syscall.SIGCONT || isStopped.Load() {
+				s.deliver(received, cmd.Process, r)
 			}
 		case <-time.After(pause):
 		}
+	}
+}
+
+// start starts the command with the signal dispositions that this process was started with.
+func (s *Supervisor) start(cmd *exec.Cmd, report func(string), onStop func(stopped bool)) (*descendants, error) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: s.group}
+	if !s.ignoresTTOU {
+		// A child inherits an ignored signal, but not a handler. signal.Reset would leave it ignored.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU)
+		defer signal.Ignore(syscall.SIGTTOU)
+	}
+	return startDescendants(cmd, report, onStop)
+}
+
+// deliver sends a signal to the processes that would have got it if the command had run in the watchdog's place.
+// Errors mean that they have exited, or belong to another user, which checkOwnersIfDue reports.
+func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *run) {
+	switch {
+	case received.isForGroup && s.group != 0: // they are in that group, and have it already
+	case r.hasExited:
+		r.signal(received.Signal) // the user is waiting for the processes that it left behind
+	case s.group == 0 && (received.isForGroup || received.Signal == syscall.SIGCONT):
+		_ = syscall.Kill(-command.Pid, received.Signal)
+	default:
+		_ = command.Signal(received.Signal)
 	}
 }
 
@@ -177,55 +213,4 @@ func (s *Supervisor) updatePermission(read func() time.Duration) (now, remaining
 	remaining = read()
 	s.permission.end.Store(int64(now + remaining))
 	return now, remaining
-}
-
-// run is a command that runs, or has left processes behind.
-type run struct {
-	Limits
-	*descendants
-	status    syscall.WaitStatus
-	isExpired bool
-	killAt    time.Duration // when all processes are killed, on permissionClock
-}
-
-// endIfDue ends the processes if it is time, and returns how long there is nothing to do.
-func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
-	mustKill := remaining <= 0 || now >= r.killAt
-	if mustKill {
-		r.signal(syscall.SIGKILL)
-	}
-	if remaining <= r.Grace && !r.isExpired {
-		r.isExpired = true
-		r.OnExpiry(max(remaining, 0))
-		if !mustKill {
-			r.terminate(now)
-		}
-	}
-	switch {
-	case mustKill:
-		return killInterval
-	case r.isExpired:
-		return min(checkInterval, remaining, r.killAt-now)
-	}
-	return min(checkInterval, remaining-r.Grace, r.killAt-now)
-}
-
-// terminate asks all processes to end, and has them killed after the grace period.
-func (r *run) terminate(now time.Duration) {
-	r.killAt = min(r.killAt, now+r.Grace)
-	r.signal(syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first one after the second
-}
-
-func (r *run) exitStatus() int {
-	select {
-	case r.status = <-r.ended: // it may have come together with allGone
-	default:
-	}
-	switch {
-	case r.isExpired:
-		return StatusExpired
-	case r.status.Signaled():
-		return 128 + int(r.status.Signal())
-	}
-	return r.status.ExitStatus()
 }

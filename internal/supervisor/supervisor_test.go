@@ -2,7 +2,6 @@ package supervisor
 
 import (
 	"os/exec"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -21,7 +20,8 @@ func TestPauseEndsWhenASignalIsDue(t *testing.T) {
 		"the grace period is almost over":    {true, grace, now + soon, soon},
 		"processes that were left behind go": {false, time.Minute, now + soon, soon},
 	} {
-		r := run{Limits: Limits{Grace: grace}, isExpired: tt.isExpired, killAt: tt.killAt}
+		r := newRun(Limits{Grace: grace}, nil, now)
+		r.isExpired, r.killAt = tt.isExpired, tt.killAt
 		if pause := r.endIfDue(now, tt.remaining); pause != tt.want {
 			t.Errorf("%s: a pause of %v, want %v", name, pause, tt.want)
 		}
@@ -31,7 +31,7 @@ func TestPauseEndsWhenASignalIsDue(t *testing.T) {
 // A supervisor that stalls after it has read the remaining time must not give the watchdog a later deadline.
 func TestPermissionIsNeverExtended(t *testing.T) {
 	const remaining = time.Minute
-	s := Supervisor{permission: permission{new(atomic.Int64)}}
+	s := Supervisor{permission: permission{new(sharedMemory)}}
 	var readAt time.Duration
 	s.updatePermission(func() time.Duration {
 		readAt = readClock()
@@ -55,7 +55,7 @@ func TestCommandIsKilledWhenThePermissionIsOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := run{Limits: limits, descendants: d, killAt: unlimited}
+	r := newRun(limits, d, readClock())
 	r.endIfDue(readClock(), 0)
 	if status := <-d.ended; status.Signal() != syscall.SIGKILL {
 		t.Errorf("the command exited with status %#x", status)
@@ -63,5 +63,52 @@ func TestCommandIsKilledWhenThePermissionIsOver(t *testing.T) {
 	<-d.allGone
 	if status := r.exitStatus(); status != StatusExpired {
 		t.Errorf("status %d", status)
+	}
+}
+
+// Each case lets a run proceed on a clock of the test's own. Its times are in seconds.
+func TestStepsOfStopping(t *testing.T) {
+	const never = 1000
+	for name, tt := range map[string]struct {
+		exitsAt, maxTime, permissionEnd int
+		isNested                        bool
+		termAt, killAt, status          int
+	}{
+		"helpers get the grace twice":     {1, 0, never, false, 6, 11, 0},
+		"the lock expires during it":      {1, 0, 8, false, 3, 8, StatusExpired},
+		"the lock expires after SIGTERM":  {1, 0, 13, false, 6, 11, StatusExpired},
+		"the command takes too long":      {never, 3, never, false, 3, 8, StatusTimedOut},
+		"its helpers take too long":       {1, 3, never, false, 3, 8, StatusTimedOut},
+		"helpers were stopped before":     {1, 7, never, false, 6, 11, 0},
+		"a loss outranks the time limit":  {never, 3, 9, false, 3, 8, StatusExpired},
+		"the outer run sends the SIGTERM": {never, 0, 8, true, 8, 8, StatusExpired},
+	} {
+		d, err := startDescendants(exec.Command("sleep", "600"), func(string) {}, func(bool) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := newRun(Limits{
+			Grace: 5 * time.Second, MaxTime: time.Duration(tt.maxTime) * time.Second, IsNested: tt.isNested,
+			OnExpiry: func(time.Duration) {}, Report: func(string) {},
+		}, d, 0)
+		termAt, killAt := never, never
+		for second := 0; second < killAt; second++ {
+			now := time.Duration(second) * time.Second
+			if second == tt.exitsAt {
+				r.commandExited(0, now)
+			}
+			pause := r.endIfDue(now, time.Duration(tt.permissionEnd)*time.Second-now)
+			if r.killAt != unlimited || r.isExpired {
+				termAt = min(termAt, second)
+			}
+			if pause == killInterval {
+				killAt = second
+			}
+		}
+		d.kill()
+		<-d.ended // the process only stood in for the helpers
+		if status := r.exitStatus(); termAt != tt.termAt || killAt != tt.killAt || status != tt.status {
+			t.Errorf("%s: SIGTERM at %d, SIGKILL at %d, status %d; want %+v", name, termAt, killAt, status, tt)
+		}
 	}
 }

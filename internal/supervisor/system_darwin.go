@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"errors"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -30,4 +31,11 @@ func listProcesses() ([]process, error) {
 		all[i] = process{int(e.Proc.P_pid), int(e.Eproc.Ppid), unix.ByteSliceToString(e.Proc.P_comm[:])}
 	}
 	return all, nil
+}
+
+func listNearby() ([]process, error) { return listProcesses() }
+
+// openSharedFileOfAncestor fails: without subreapers, a supervisor cannot wait for all its descendants.
+func openSharedFileOfAncestor(_, _ int) (*os.File, error) {
+	return nil, errors.New("nested runs need Linux")
 }

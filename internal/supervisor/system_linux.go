@@ -2,8 +2,11 @@ package supervisor
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -39,4 +42,53 @@ func listProcesses() (all []process, err error) {
 		}
 	}
 	return all, err
+}
+
+// listNearby returns at least the descendants of this process. It is cheap on a machine with many processes, but can
+// miss some while others exit, so it must not be used to kill them.
+func listNearby() ([]process, error) {
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil { // an option of the kernel
+		return listProcesses()
+	}
+	found := []process{{id: os.Getpid()}}
+	for i := 0; i < len(found); i++ {
+		lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", found[i].id)) // the pattern is valid
+		for _, list := range lists {
+			children, _ := os.ReadFile(list) // the thread may have exited
+			for child := range strings.FieldsSeq(string(children)) {
+				if id, err := strconv.Atoi(child); err == nil {
+					name, _ := os.ReadFile("/proc/" + child + "/comm") // hidepid hides those of other users
+					found = append(found, process{id, found[i].id, strings.TrimSpace(string(name))})
+				}
+			}
+		}
+	}
+	return found[1:], nil
+}
+
+// openSharedFileOfAncestor opens the newSharedFile of a process above this one.
+func openSharedFileOfAncestor(ancestor, descriptor int) (*os.File, error) {
+	for id := os.Getppid(); id != ancestor; {
+		if id == 0 {
+			return nil, errNotADescendant
+		}
+		p, err := procfs.NewProc(id)
+		if err != nil {
+			return nil, err
+		}
+		stat, err := p.Stat()
+		if err != nil {
+			return nil, err
+		}
+		id = stat.PPID
+	}
+	path := fmt.Sprintf("/proc/%d/fd/%d", ancestor, descriptor)
+	target, err := os.Readlink(path)
+	if err != nil {
+		return nil, err
+	}
+	if !strings.HasPrefix(target, "/memfd:lockd-run") {
+		return nil, errNotADescendant
+	}
+	return os.OpenFile(path, os.O_RDWR, 0)
 }

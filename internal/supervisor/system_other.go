@@ -15,3 +15,10 @@ func becomeSubreaper() error { return errors.ErrUnsupported }
 func newSharedFile() (*os.File, error) { return nil, errors.ErrUnsupported }
 
 func listProcesses() ([]process, error) { return nil, errors.ErrUnsupported }
+
+func listNearby() ([]process, error) { return listProcesses() }
+
+// openSharedFileOfAncestor fails: without subreapers, a supervisor cannot wait for all its descendants.
+func openSharedFileOfAncestor(_, _ int) (*os.File, error) {
+	return nil, errors.New("nested runs need Linux")
+}

@@ -1,0 +1,68 @@
+package supervisor
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+)
+
+// Address lets a descendant of a supervisor find it. It is not a secret.
+type Address struct {
+	Process    int    `json:"process"`
+	Descriptor int    `json:"descriptor"` // of the shared memory
+	ID         uint64 `json:"id"`         // tells it from a process with that number on another host
+}
+
+// Address returns the argument of OpenOuter for this supervisor.
+func (s *Supervisor) Address() Address {
+	return Address{os.Getpid(), int(s.sharedFile.Fd()), s.permission.id.Load()}
+}
+
+// Outer is a supervisor above this process. It keeps its locks until this process and all its descendants are gone,
+// and kills them when its permission is over.
+type Outer struct{ permission permission }
+
+// OpenOuter fails unless this process descends from the supervisor. Having its address is not enough, because ssh, at
+// and tmux carry variables to processes that it can neither wait for nor kill.
+func OpenOuter(a Address) (*Outer, error) {
+	file, err := openSharedFileOfAncestor(a.Process, a.Descriptor)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	p, err := openPermission(file)
+	if err != nil {
+		return nil, err
+	}
+	if p.id.Load() != a.ID {
+		return nil, errNotADescendant
+	}
+	return &Outer{p}, nil
+}
+
+var errNotADescendant = errors.New("this process does not descend from it")
+
+// Remaining returns for how long the outer supervisor's command may run on.
+func (o *Outer) Remaining() time.Duration {
+	if remaining := o.permission.remaining(); remaining != unlimited {
+		return remaining
+	}
+	return 0 // it has no command any more
+}
+
+// ErrBorrowed is returned by Borrow if another process has the lock.
+var ErrBorrowed = errors.New("another nested run is using it")
+
+// Borrow reserves one of the outer supervisor's locks, by its index, until giveBack is called. If this process is
+// killed, the lock stays reserved, because its command may still be running.
+func (o *Outer) Borrow(lock int) (giveBack func(), err error) {
+	if lock >= len(o.permission.borrowed) {
+		return nil, fmt.Errorf("only its first %d locks can be used by nested runs", len(o.permission.borrowed))
+	}
+	isBorrowed := &o.permission.borrowed[lock]
+	if !isBorrowed.CompareAndSwap(false, true) {
+		return nil, ErrBorrowed
+	}
+	return func() { isBorrowed.Store(false) }, nil
+}

@@ -1,0 +1,76 @@
+package supervisor
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"os"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// permission is the time until which the command may run. It is in memory that the
+// supervisor and the watchdog share: so the watchdog reads the newest value, also after
+// one of the two has stood still.
+type permission struct{ *sharedMemory }
+
+// sharedMemory is also mapped by nested supervisors. They may be of another release, so add fields only at the end.
+type sharedMemory struct {
+	end         atomic.Int64     // of the permission, on permissionClock, in nanoseconds
+	id          atomic.Uint64    // see Address
+	fatalSignal atomic.Int64     // that killed the command or interrupted Prepare, or 0
+	borrowed    [256]atomic.Bool // see Outer.Borrow
+}
+
+// unlimited is the end of a permission while there is no command.
+const unlimited = math.MaxInt64
+
+// newPermission returns an unlimited permission, and the file with which another process
+// opens it.
+func newPermission() (permission, *os.File, error) {
+	file, err := newSharedFile()
+	if err != nil {
+		return permission{}, nil, fmt.Errorf("share memory: %w", err)
+	}
+	p := permission{}
+	if _, err = file.Write(make([]byte, permissionSize)); err == nil {
+		p, err = openPermission(file)
+	}
+	if err != nil {
+		return permission{}, nil, errors.Join(err, file.Close())
+	}
+	p.end.Store(unlimited)
+	p.id.Store(rand.Uint64())
+	return p, file, nil
+}
+
+const permissionSize = int(unsafe.Sizeof(sharedMemory{}))
+
+func openPermission(file *os.File) (permission, error) {
+	memory, err := unix.Mmap(int(file.Fd()), 0, permissionSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return permission{}, fmt.Errorf("share memory: %w", err)
+	}
+	return permission{(*sharedMemory)(unsafe.Pointer(&memory[0]))}, nil
+}
+
+// remaining returns how long the command may run on.
+func (p permission) remaining() time.Duration {
+	end := p.end.Load()
+	if end == unlimited {
+		return unlimited
+	}
+	return time.Duration(end) - readClock()
+}
+
+func readClock() time.Duration {
+	var now unix.Timespec
+	if err := unix.ClockGettime(permissionClock, &now); err != nil {
+		panic(fmt.Sprintf("read the clock: %v", err)) // the system has had this clock since 2011
+	}
+	return time.Duration(now.Nano())
+}

@@ -1,0 +1,148 @@
+package supervisor
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// run is a command that runs, or has left processes behind. Its times are on permissionClock, and unlimited if the
+// event is not planned.
+type run struct {
+	Limits
+	*descendants
+	status                           syscall.WaitStatus
+	hasExited, isExpired, isTimedOut bool
+
+	timeoutAt     time.Duration // when MaxTime is over
+	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
+	killAt        time.Duration // when all processes are killed
+	checkOwnersAt time.Duration
+}
+
+// firstOwnerCheck leaves sudo the time to start its child.
+const firstOwnerCheck = 200 * time.Millisecond
+
+func newRun(limits Limits, d *descendants, now time.Duration) *run {
+	r := &run{
+		Limits: limits, descendants: d,
+		timeoutAt: unlimited, helpersDueAt: unlimited, killAt: unlimited, checkOwnersAt: now + firstOwnerCheck,
+	}
+	if limits.MaxTime > 0 {
+		r.timeoutAt = now + min(limits.MaxTime, unlimited-now)
+	}
+	return r
+}
+
+// commandExited starts the time in which helpers, such as the xz of "tee >(xz)", can finish.
+func (r *run) commandExited(status syscall.WaitStatus, now time.Duration) {
+	r.status, r.hasExited = status, true
+	if r.killAt == unlimited { // else they have had SIGTERM already
+		r.helpersDueAt = now + r.Grace
+	}
+}
+
+// endIfDue ends the processes if it is time, and returns how long there is nothing to do.
+func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
+	mustKill := remaining <= 0 || now >= r.killAt
+	if mustKill {
+		r.signal(syscall.SIGKILL)
+	}
+	untilExpiry := remaining - r.Grace
+	if r.IsNested {
+		untilExpiry = remaining
+	}
+	switch {
+	case untilExpiry <= 0 && !r.isExpired:
+		r.isExpired = true
+		r.OnExpiry(max(remaining, 0))
+		if !mustKill {
+			r.terminate(now)
+		}
+	case mustKill:
+	case now >= r.timeoutAt:
+		r.isTimedOut = true
+		r.Report(fmt.Sprintf("the time limit of %v is over; the command has %v to exit", r.MaxTime, r.Grace))
+		r.terminate(now)
+	case now >= r.helpersDueAt:
+		r.reportHelpers()
+		r.terminate(now)
+	}
+	switch {
+	case mustKill:
+		return killInterval
+	case r.isExpired:
+		return min(checkInterval, remaining, r.killAt-now)
+	}
+	// The watchdog has to learn of a renewal well before the permission that it knows is over.
+	return min(checkInterval, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt)-now)
+}
+
+// terminate asks all processes to end, and has them killed after the grace period. It does so only once, because many
+// programs skip their cleanup after a second SIGTERM.
+func (r *run) terminate(now time.Duration) {
+	r.timeoutAt, r.helpersDueAt = unlimited, unlimited
+	if r.killAt == unlimited {
+		r.killAt = now + r.Grace
+		r.signal(syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first one after the second
+	}
+}
+
+// maxNamedHelpers bounds the length of a message.
+const maxNamedHelpers = 10
+
+func (r *run) reportHelpers() {
+	helpers := r.list()
+	if len(helpers) == 0 {
+		return
+	}
+	var names []string
+	for _, p := range helpers[:min(len(helpers), maxNamedHelpers)] {
+		names = append(names, p.String())
+	}
+	if more := len(helpers) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	r.Report(fmt.Sprintf("terminating processes that still run %v after the command (see --grace): %s",
+		r.Grace, strings.Join(names, ", ")))
+}
+
+// checkOwnersIfDue warns once if there is a process that could not be stopped, while the user can still do something
+// about it. It returns the time until the next check.
+func (r *run) checkOwnersIfDue(now time.Duration) (pause time.Duration) {
+	if now < r.checkOwnersAt {
+		return r.checkOwnersAt - now
+	}
+	r.checkOwnersAt = now + checkInterval
+	nearby, err := listNearby()
+	if err != nil {
+		r.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
+	}
+	for _, p := range descendantsOf(syscall.Getpid(), nearby) {
+		if errors.Is(syscall.Kill(p.id, 0), syscall.EPERM) {
+			r.Report(fmt.Sprintf("warning: process %v belongs to another user, so it cannot be stopped if the lock "+
+				"is lost; start lockd run as that user, as in \"sudo lockd run ...\"", p))
+			r.checkOwnersAt = unlimited
+			break
+		}
+	}
+	return checkInterval
+}
+
+func (r *run) exitStatus() int {
+	select {
+	case r.status = <-r.ended: // it may have come together with allGone
+	default:
+	}
+	switch {
+	case r.isExpired:
+		return StatusExpired
+	case r.isTimedOut:
+		return StatusTimedOut
+	case r.status.Signaled():
+		return StatusSignaled + int(r.status.Signal())
+	}
+	return r.status.ExitStatus()
+}
