@@ -71,6 +71,10 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}
+		if line.Flags.Changed("closed-for") && r.GrantPause == 0 && len(r.dataDirs) > 0 {
+			return cli.Usagef("--closed-for cannot be 0 with --%s: give at least 1s, or leave the flag out for the "+
+				"longest TTL in use", fromDataDirFlag)
+		}
 		if err := r.checkSource(); err != nil {
 			return cli.UsageError{Err: err}
 		}

@@ -208,8 +208,8 @@ func TestRunForwardsSignals(t *testing.T) {
 	t.Cleanup(func() { signal.Stop(handled) })
 	for _, tt := range []struct {
 		signal syscall.Signal
-		status int
-	}{{syscall.SIGTERM, 10}, {syscall.SIGINT, 11}, {syscall.SIGHUP, 12}, {syscall.SIGUSR1, 13}, {syscall.SIGQUIT, 128 + int(syscall.SIGQUIT)}} {
+		status int // -1 if the signal kills lockd run, as it does the command
+	}{{syscall.SIGTERM, 10}, {syscall.SIGINT, 11}, {syscall.SIGHUP, 12}, {syscall.SIGUSR1, 13}, {syscall.SIGQUIT, -1}} {
 		t.Run(tt.signal.String(), func(t *testing.T) {
 			t.Parallel()
 			cmd := lockdProcess(node, "run", "-s", "signals", "--", "sh", "-c",
@@ -298,7 +298,7 @@ func TestRunStopsWaitingAfterASignal(t *testing.T) {
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 128+int(syscall.SIGTERM) {
+	if _ = cmd.Wait(); cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
 		t.Error(cmd.ProcessState)
 	}
 }

@@ -30,6 +30,9 @@ func NewCommand(use, summary string, args cobra.PositionalArgs, bind func(*pflag
 	c.Flags().SortFlags, c.PersistentFlags().SortFlags = false, false
 	run := bind(c.Flags())
 	c.RunE = func(_ *cobra.Command, args []string) error {
+		if err := checkZeros(c.Flags()); err != nil {
+			return err
+		}
 		return run(c.Context(), &Call{c.Flags(), args, c.OutOrStdout(), c.ErrOrStderr()})
 	}
 	return c

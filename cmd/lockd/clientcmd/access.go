@@ -45,6 +45,8 @@ func accessCommand() *cobra.Command {
 			"recover and enable: LOCKD_DATA_DIR, else ./lockd-data")
 	f.DurationVar(&c.ttl, "ttl", 0, "token, invite: `time` until it expires; default: 2160h for a token, 1h for an invitation")
 	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with the invitation")
+	cli.RefuseZero(f, "ttl", "give a time such as 24h, or leave the flag out for the default")
+	cli.RefuseZero(f, "uses", "no node could join")
 	f.DurationVar(&c.grace, "grace", time.Hour, "rotate, rotate-lease-key: `time` until the old token or key expires")
 	f.BoolVar(&c.yes, "yes", false, "enable: skip the confirmation prompt")
 	recoverToken := c.verb("recover", "create a new admin token, given access to a node's data directory",

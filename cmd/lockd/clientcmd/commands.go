@@ -17,7 +17,8 @@ import (
 // Commands returns all commands.
 func Commands() []*cobra.Command {
 	run := cli.NewCommand("run [flags] NAME... -- COMMAND [ARG...]", "hold a lock while a command runs",
-		cobra.MinimumNArgs(2), runCommand)
+		cobra.ArbitraryArgs, runCommand)
+	run.SetFlagErrorFunc(explainRunFlagError)
 	run.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
 	run.Long = runHelp()
 	acquire := cli.NewCommand("acquire [flags] NAME [NAME...]", "acquire a lock and print its lease, for scripts",

@@ -11,7 +11,8 @@ const acquireHelp = `Acquire locks, all or none, and print their lease. Renew th
 TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE.
 
 Assign the variable first and export it in a separate command: export always succeeds, so it would
-hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error.`
+hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error,
+so the script must check that it got a lease.`
 
 const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
 stopped, which is after its TTL, or immediately with --now.`
@@ -26,6 +27,7 @@ metrics and admin. Rules are additive.`
 // runExitStatuses are the rows of the table of exit statuses in the help of lockd run and in docs/commands.md.
 var runExitStatuses = [][]string{
 	{strconv.Itoa(exitHeld), "the lock is held or still closed; --held-exit changes this status"},
+	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
 	{strconv.Itoa(supervisor.StatusExpired), "the lock was lost, or might have been; a running command was stopped"},
 	{strconv.Itoa(exitRunFailed), "lockd failed, or its arguments are invalid"},
 	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},

@@ -28,19 +28,20 @@ import (
 type lockOptions struct {
 	nodes    nodeOptions
 	noWait   bool
-	maxWait  time.Duration
+	maxWait  waitValue
 	shared   bool
 	limit    int
 	permits  int
 	ttl      time.Duration
 	owner    string
-	metadata map[string]string
+	metadata metadataValue
 	heldExit int
 }
 
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail immediately if the lock is held")
-	f.DurationVarP(&o.maxWait, "wait", "w", 0, "maximum `time` to wait for the lock; default: no limit")
+	f.VarP(&o.maxWait, "wait", "w",
+		"maximum `time` to wait for the lock, such as 10m, or in seconds; 0: do not wait; default: no limit")
 	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
 	f.IntVar(&o.limit, "limit", 0,
 		"use the lock as a semaphore with this `number` of permits; the most recent limit applies")
@@ -50,10 +51,22 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.owner, "owner", "",
 		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
 			"run)")
-	f.StringToStringVar(&o.metadata, "meta", nil, "`key=value` metadata to show with the lock; can be repeated")
+	f.Var(&o.metadata, "meta", "`key=value` metadata to show with the lock; can be repeated")
 	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
 		"exit `status` if the lock is held; 0 also suppresses the message")
+	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
+	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
 	o.nodes.bindFlags(f)
+}
+
+func (o *lockOptions) mode() client.Mode {
+	switch {
+	case o.shared:
+		return client.ModeShared
+	case o.limit > 0:
+		return client.ModePermit
+	}
+	return client.ModeExclusive
 }
 
 // lockError returns the error of a command that did not get its locks. The command exits with
@@ -76,15 +89,18 @@ func (o *lockOptions) check(names []string) error {
 		}
 	}
 	switch {
-	case o.noWait && o.maxWait != 0:
+	case o.noWait && o.maxWait.Duration != 0:
 		return cli.Usagef("--no-wait and --wait exclude each other")
-	case o.maxWait < 0:
-		return cli.Usagef("--wait %v is less than 0", o.maxWait)
+	case o.maxWait.Duration < 0:
+		return cli.Usagef("--wait %v is less than 0", o.maxWait.Duration)
+	case o.heldExit != 0 && o.heldExit%256 == 0:
+		return cli.Usagef("--held-exit %d would be seen as 0, a success: a status is at most 255", o.heldExit)
 	case o.shared && o.limit != 0:
 		return cli.Usagef("--shared and --limit exclude each other")
 	case o.limit < 0 || o.permits < 1 || o.limit == 0 && o.permits > 1 || o.limit > 0 && o.permits > o.limit:
 		return cli.Usagef("--permits %d is not from 1 to --limit, which is %d", o.permits, o.limit)
 	}
+	o.noWait = o.noWait || o.maxWait.isSet && o.maxWait.Duration == 0
 	return nil
 }
 
@@ -93,7 +109,7 @@ func (o *lockOptions) check(names []string) error {
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
 	c := o.nodes.newClient(report)
-	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait, o.metadata
+	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.metadata
 	if c.Owner = o.owner; o.owner == "" {
 		c.Owner = userAndHost() + activity
 	}
@@ -175,6 +191,10 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		out.Call = line
 		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd acquire: %s\n", text) }
+		if o.heldExit == 0 && cli.IsTerminal(line.Stderr) { // whoever writes the script sees it, and cron sends no mail
+			report(`warning: with --held-exit 0, a refusal also exits with 0; ` +
+				`check for the lease before you continue: [ -n "$LOCKD_LEASE" ] || exit 0`)
+		}
 		c, _ := o.newClient("", report)
 		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
@@ -205,6 +225,10 @@ func grantOf(l *client.Lock, names []string) api.Grant {
 func (c *call) withLease(run func(ctx context.Context, secret, path string) error) cli.RunFunc {
 	return c.runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
+		if value, isSet := os.LookupEnv(leaseVariable); isSet && value == "" {
+			return cli.Usagef("%s is empty, so no lock is held: lockd acquire was refused, and --held-exit 0 or export "+
+				"has hidden that", leaseVariable)
+		}
 		if secret == "" {
 			return cli.Usagef("%s is not set: assign the output of lockd acquire to it, then export it", leaseVariable)
 		}

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"lockd/client"
-	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/manual"
 )
@@ -44,13 +42,9 @@ func TestGeneratedRunVariables(t *testing.T) {
 		"LOCKD_LEASE":         "the lease, a secret that proves who holds the lock",
 		"LOCKD_TOKEN":         "also the fencing token, unless the variable already holds an access token",
 	}
-	l, err := lockdtest.Start(t).Client().TryLock(t.Context(), client.Exclusive("nightly"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	var o runOptions
 	rows := [][]string{{"variable", "value"}}
-	for _, variable := range o.environment(l, []string{"nightly"}) {
+	for _, variable := range o.environment(&heldLocks{tokens: []uint64{1}}, []string{"nightly"}) {
 		if slices.Contains(o.nodes.environment(), variable) {
 			continue
 		}

@@ -26,7 +26,7 @@ const (
 	exitRunFailed  = 125 // lockd itself failed
 	exitNotStarted = 126 // the command cannot be executed
 	exitNotFound   = 127
-	exitBySignal   = 128 // plus the number of the signal
+	exitBySignal   = supervisor.StatusSignaled // plus the number of the signal
 )
 
 // maxHold is the greatest TTL of a lease.
@@ -35,8 +35,11 @@ const maxHold = 24 * time.Hour
 // runOptions are the flags of lockd run.
 type runOptions struct {
 	lockOptions
-	grace time.Duration
-	hold  time.Duration
+	grace     time.Duration
+	hold      time.Duration
+	maxTime   time.Duration
+	exclusive bool
+	script    string // of -c
 }
 
 // runCommand is lockd run: it holds locks while a command runs.
@@ -44,25 +47,30 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(runOptions)
 	o.lockOptions.bindFlags(f)
 	f.DurationVar(&o.grace, "grace", 5*time.Second,
-		"`time` between SIGTERM and SIGKILL, when the lock is lost or the command leaves processes behind; the "+
-			"default is capped at a quarter of --ttl")
+		"`time` between SIGTERM and SIGKILL, and for processes that the command leaves behind to finish before "+
+			"SIGTERM; the default is capped at a quarter of --ttl")
 	f.DurationVar(&o.hold, "hold", 0,
 		"keep the lock for at least this `time` after the start, even if the command exits sooner; implies "+
 			"--no-wait")
+	f.DurationVar(&o.maxTime, "max-time", 0,
+		"stop the command after this `time`, not counting the wait for the lock; default: no limit")
+	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
+	o.bindFlockFlags(f)
 	return o.run
 }
 
 // run runs a command line. The process that the user starts is the watchdog, which executes the
 // same command line as the supervisor.
 func (o *runOptions) run(_ context.Context, line *cli.Call) error {
-	dash := line.Flags.ArgsLenAtDash()
-	if dash < 1 || dash == len(line.Args) {
-		return cli.Usagef("name a lock, and a command after --")
-	}
-	names, command := line.Args[:dash], line.Args[dash:]
-	if err := o.check(names, line.Flags.Changed("grace")); err != nil {
+	names, command, err := o.splitArgs(line)
+	if err != nil {
 		return err
 	}
+	if err := o.check(names, line.Flags); err != nil {
+		return err
+	}
+	var exit supervisor.Exit
+	defer func() { exit.Raise() }() // after the last message
 	// A message must neither block this process nor end it: it has to end the command.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	messages := cli.NewLogWriter(line.Stderr, nil, nil)
@@ -75,19 +83,37 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if s != nil {
 		return o.supervise(s, names, command, report)
 	}
-	if _, err := exec.LookPath(command[0]); err != nil { // before the lock is taken
+	if _, err := findCommand(command[0]); err != nil { // before the lock is taken
 		return startError(err)
 	}
-	status, err := supervisor.Watch(report)
-	if err != nil {
-		status = exitRunFailed
+	if exit, err = supervisor.Watch(report); err != nil {
+		return cli.StatusError{Status: exitRunFailed, Err: err}
 	}
-	return cli.StatusError{Status: status, Err: err}
+	return cli.StatusError{Status: exit.Status}
+}
+
+// defaultPath is searched if there is no PATH, as after "env -i".
+var defaultPath = []string{"/bin", "/usr/bin"}
+
+// findCommand finds a program as execvp(3) does.
+func findCommand(name string) (path string, err error) {
+	path, err = exec.LookPath(name)
+	if errors.Is(err, exec.ErrDot) { // the user has put a relative directory into PATH
+		return path, nil
+	}
+	if _, hasPath := os.LookupEnv("PATH"); !hasPath && errors.Is(err, exec.ErrNotFound) {
+		for _, directory := range defaultPath {
+			if path, err := exec.LookPath(filepath.Join(directory, name)); err == nil {
+				return path, nil
+			}
+		}
+	}
+	return path, err
 }
 
 // check checks the options, and completes them.
-func (o *runOptions) check(names []string, hasGrace bool) error {
-	if !hasGrace {
+func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
+	if !flags.Changed("grace") {
 		o.grace = min(o.grace, o.ttl/4)
 	}
 	switch {
@@ -95,10 +121,14 @@ func (o *runOptions) check(names []string, hasGrace bool) error {
 		return cli.Usagef("grace %v is not from 0 to half of the ttl, which is %v", o.grace, o.ttl)
 	case o.hold < 0 || o.hold > maxHold:
 		return cli.Usagef("--hold %v is not from 0 to %v", o.hold, maxHold)
-	case o.hold > 0 && o.maxWait > 0:
+	case o.hold > 0 && o.maxWait.Duration > 0:
 		return cli.Usagef("--hold and --wait exclude each other")
+	case o.maxTime < 0:
+		return cli.Usagef("--max-time %v is less than 0", o.maxTime)
+	case o.exclusive && o.mode() != client.ModeExclusive:
+		return cli.Usagef("--exclusive excludes --shared and --limit")
 	}
-	o.noWait = o.noWait || o.hold > 0
+	o.noWait = o.noWait || flags.Changed("hold") && !o.maxWait.isSet
 	return o.lockOptions.check(names)
 }
 
@@ -108,38 +138,85 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), os.Getppid()), report)
 	defer c.Close()
 	c.Hold = o.hold
-	var l *client.Lock
+	outerRuns, err := inheritedRuns()
+	if err != nil {
+		return cli.StatusError{Status: exitRunFailed, Err: err}
+	}
+	var held *heldLocks
 	err = s.Prepare(func(ctx context.Context) (err error) {
-		l, err = o.lock(ctx, c, names, report)
+		if held, err = o.borrowLocks(ctx, c, outerRuns, names); held == nil && err == nil {
+			held, err = o.acquireLocks(ctx, c, names, report)
+		}
 		return err
 	})
-	if stopped, ok := errors.AsType[supervisor.SignalError](err); ok {
-		return cli.StatusError{Status: exitBySignal + int(stopped.Signal)}
-	}
-	if err != nil {
+	status := 0
+	switch stopped, isStopped := errors.AsType[supervisor.SignalError](err); {
+	case isStopped:
+		status, err = exitBySignal+int(stopped.Signal), nil
+	case errors.Is(err, client.ErrLost):
+		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
+	case err != nil:
 		return o.lockError(err, exitRunFailed)
+	default:
+		limits := supervisor.Limits{
+			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime, IsNested: held.isBorrowed, Report: report,
+			OnExpiry: func(left time.Duration) {
+				report(fmt.Sprintf("%s: the command has %v to end: %s",
+					strings.Join(names, ", "), left.Round(time.Millisecond), lastFailure()))
+			},
+		}
+		var cmd *exec.Cmd
+		if cmd, err = o.newCommand(s, command, names, held, outerRuns); err == nil {
+			status, err = s.Run(cmd, limits)
+		}
 	}
-	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.Env = append(os.Environ(), o.environment(l, names)...)
-	status, err := s.Run(cmd, supervisor.Limits{
-		Remaining: func() time.Duration { return o.remaining(l) },
-		Grace:     o.grace,
-		Report:    report,
-		OnExpiry: func(left time.Duration) {
-			report(fmt.Sprintf("%s: the command has %v to end: %s", strings.Join(names, ", "), left.Round(time.Millisecond), lastFailure()))
-		},
-	})
+	if held != nil { // also if a signal came together with the locks
+		if err := held.release(); err != nil {
+			report(err.Error())
+			if errors.Is(err, client.ErrLost) {
+				status = supervisor.StatusExpired
+			}
+		}
+	}
 	if err != nil {
 		return startError(err)
 	}
-	if err := l.Unlock(); err != nil {
-		report(err.Error())
-		if errors.Is(err, client.ErrLost) {
-			status = supervisor.StatusExpired
-		}
-	}
 	return cli.StatusError{Status: status}
+}
+
+// heldLocks are the locks under which the command runs.
+type heldLocks struct {
+	lease      string
+	tokens     []uint64
+	isBorrowed bool // from an outer lockd run
+	remaining  func() time.Duration
+	release    func() error
+}
+
+func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names []string, report func(string)) (
+	*heldLocks, error,
+) {
+	l, err := o.lock(ctx, c, names, report)
+	if err != nil {
+		return nil, err
+	}
+	remaining := func() time.Duration { return o.remaining(l) }
+	return &heldLocks{lease: l.Lease(), tokens: l.Tokens(), remaining: remaining, release: l.Unlock}, nil
+}
+
+func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []string, held *heldLocks, runs []outerRun) (
+	*exec.Cmd, error,
+) {
+	path, err := findCommand(command[0])
+	if err != nil {
+		return nil, err
+	}
+	nesting, err := o.outerRunsEnvironment(runs, s, held.lease, names)
+	if err != nil {
+		return nil, err
+	}
+	env := append(append(os.Environ(), nesting), o.environment(held, names)...)
+	return &exec.Cmd{Path: path, Args: command, Env: env, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}, nil
 }
 
 // closedForTimeout bounds the time for which a command without a lock runs on because no node answers.
@@ -166,9 +243,9 @@ func startError(err error) error {
 
 // environment returns the variables with which the command can use the locks. Those of
 // several locks are separated by commas.
-func (o *runOptions) environment(l *client.Lock, names []string) []string {
+func (o *runOptions) environment(held *heldLocks, names []string) []string {
 	var fullNames, tokens []string
-	for i, token := range l.Tokens() {
+	for i, token := range held.tokens {
 		name, _ := client.ParseName(names[i]) // it was checked
 		fullNames = append(fullNames, name.Namespace+"/"+name.Lock)
 		tokens = append(tokens, strconv.FormatUint(token, 10))
@@ -176,7 +253,7 @@ func (o *runOptions) environment(l *client.Lock, names []string) []string {
 	variables := append(o.nodes.environment(),
 		"LOCKD_LOCK="+strings.Join(fullNames, ","),
 		"LOCKD_FENCING_TOKEN="+strings.Join(tokens, ","),
-		"LOCKD_LEASE="+l.Lease(),
+		"LOCKD_LEASE="+held.lease,
 	)
 	if o.nodes.credentials.AccessToken == "" { // else the command needs that one
 		variables = append(variables, "LOCKD_TOKEN="+strings.Join(tokens, ","))

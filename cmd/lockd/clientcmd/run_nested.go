@@ -1,0 +1,237 @@
+package clientcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/internal/supervisor"
+)
+
+// A lockd run inside the command of another one would wait for ever for a lock that the outer one holds. It borrows
+// the lock instead: it acquires, renews and releases nothing, and runs its command under the outer run's lease. That
+// is safe because of three checks:
+//
+//   - The cluster confirms that the outer lease holds the lock, in the same mode.
+//   - The inner run descends from the outer one, which therefore keeps the lock until the inner run is gone, and
+//     stops it if the lock is lost.
+//   - Unless the lock is shared, a run lends it to one inner run at a time. Each run borrows from the nearest run
+//     above it that has the lock, so nesting can go to any depth, and siblings still exclude each other.
+
+// outerRunsVariable has the outerRuns above a process as JSON, outermost first. Its name lacks the prefix LOCKD_,
+// because nodes of older releases refuse to start with such a variable that they do not know.
+const outerRunsVariable = "_LOCKD_OUTER_RUNS"
+
+// outerRun is a lockd run whose command has started this process. A lease that came from elsewhere, such as lockd
+// acquire, is an outerRun with nothing but the lease.
+type outerRun struct {
+	Lease      string              `json:"lease"`
+	Locks      []api.LockName      `json:"locks"`
+	Nodes      []string            `json:"nodes"`
+	Supervisor *supervisor.Address `json:"supervisor"`
+}
+
+// inheritedRuns returns the runs above this process. Without a lease in leaseVariable there are none, which lets a
+// process that is independent of its origin wait for the lock as any other.
+func inheritedRuns() ([]outerRun, error) {
+	lease := strings.TrimSpace(os.Getenv(leaseVariable))
+	if lease == "" {
+		return nil, nil
+	}
+	var runs []outerRun
+	if text := os.Getenv(outerRunsVariable); text != "" && json.Unmarshal([]byte(text), &runs) != nil {
+		return nil, fmt.Errorf("%s is not as lockd run has set it; unset it", outerRunsVariable)
+	}
+	if !slices.ContainsFunc(runs, func(r outerRun) bool { return leaseID(r.Lease) == leaseID(lease) }) {
+		runs = append(runs, outerRun{Lease: lease})
+	}
+	return runs, nil
+}
+
+// leaseID returns the public part of a lease.
+func leaseID(lease string) string {
+	id, _, _ := strings.Cut(lease, ".")
+	return id
+}
+
+// inheritedLock is a wanted lock that the cluster shows as held by an outer run.
+type inheritedLock struct {
+	name   api.LockName
+	from   outerRun
+	holder api.Holder
+	limit  int
+}
+
+// confirmTimeout bounds the wait for the state of one lock.
+const confirmTimeout = 10 * time.Second
+
+// findInherited returns nil if no outer run holds the lock. No secret is sent, because the nodes may be those of
+// another cluster.
+func (o *runOptions) findInherited(ctx context.Context, c *client.Client, runs []outerRun, text string) (
+	*inheritedLock, error,
+) {
+	name, _ := client.ParseName(text) // it was checked
+	mayHold := func(r outerRun) bool { return r.Supervisor == nil || slices.Contains(r.Locks, name) }
+	if !slices.ContainsFunc(runs, mayHold) {
+		return nil, nil
+	}
+	state, err := readState(ctx, c, text)
+	for _, run := range slices.Backward(runs) {
+		if !mayHold(run) {
+			continue
+		}
+		for _, holder := range state.Holders {
+			if holder.LeaseID == leaseID(run.Lease) {
+				return &inheritedLock{name, run, holder, state.Limit}, nil
+			}
+		}
+		// A lease can also be missing because it is another cluster's, or was inherited from a run that is long over.
+		// Acquiring the lock as usual is right then, and safe in any case.
+		if !slices.Equal(run.Nodes, o.nodes.addrs) || state.HoldersNext != 0 {
+			continue
+		}
+		if _, openErr := run.open(); openErr != nil {
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("confirm that the outer lockd run holds %s: %w", text, err)
+		}
+		return nil, fmt.Errorf("%w: the outer lockd run no longer holds %s", client.ErrLost, text)
+	}
+	return nil, nil
+}
+
+func readState(ctx context.Context, c *client.Client, name string) (client.State, error) {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	for state, err := range c.Watch(ctx, name) {
+		return state, err
+	}
+	return client.State{}, ctx.Err()
+}
+
+func (r outerRun) open() (*supervisor.Outer, error) {
+	if r.Supervisor == nil {
+		return nil, errors.New("no lockd run renews it and stops the command if it is lost")
+	}
+	outer, err := supervisor.OpenOuter(*r.Supervisor)
+	if err != nil {
+		return nil, fmt.Errorf("the lockd run that renews it cannot supervise this one: %w", err)
+	}
+	return outer, nil
+}
+
+// borrowLocks returns the locks if an outer run lends all of them, and nil if they have to be acquired. It fails with
+// client.ErrHeld if acquiring them would wait for an outer run.
+func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []outerRun, names []string) (
+	*heldLocks, error,
+) {
+	var inherited []*inheritedLock
+	for _, name := range names {
+		l, err := o.findInherited(ctx, c, runs, name)
+		if err != nil {
+			return nil, err
+		}
+		if l != nil {
+			inherited = append(inherited, l)
+		}
+	}
+	if len(inherited) == 0 {
+		return nil, nil
+	}
+	held, refusal := o.borrowAll(inherited, len(names))
+	if refusal == nil {
+		return held, nil
+	}
+	blocking := slices.IndexFunc(inherited, o.isBlockedBy)
+	if blocking < 0 {
+		return nil, nil
+	}
+	name := inherited[blocking].name
+	err := fmt.Errorf("%w: %s/%s, by the inherited lease, which this run cannot use: %w",
+		client.ErrHeld, name.Namespace, name.Lock, refusal)
+	if !errors.Is(refusal, supervisor.ErrBorrowed) {
+		err = fmt.Errorf("%w\nif the holder does not wait for this run, unset %s to queue behind it", err, leaseVariable)
+	}
+	return nil, err
+}
+
+// isBlockedBy reports whether this run could not acquire a lock as long as the outer run holds it.
+func (o *runOptions) isBlockedBy(l *inheritedLock) bool {
+	mode := o.mode()
+	return mode != l.holder.Mode || mode == api.Exclusive || mode == api.Permit && l.holder.Permits+o.permits > o.limit
+}
+
+// checkBorrowable returns why a lock as the outer run holds it is not what this run asks for.
+func (o *runOptions) checkBorrowable(l *inheritedLock) error {
+	switch {
+	case o.mode() != l.holder.Mode:
+		return fmt.Errorf("its mode is %s, not %s", l.holder.Mode, o.mode())
+	case o.mode() == api.Permit && (o.limit != l.limit || o.permits > l.holder.Permits):
+		return fmt.Errorf("it has %d of %d permits, not %d of %d", l.holder.Permits, l.limit, o.permits, o.limit)
+	case o.hold > 0:
+		return errors.New("only the outer run can have --hold")
+	}
+	return nil
+}
+
+// borrowAll borrows all wanted locks, or none.
+func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldLocks, err error) {
+	lease := inherited[0].from.Lease
+	hasOtherLease := func(l *inheritedLock) bool { return l.from.Lease != lease }
+	if len(inherited) < wanted || slices.ContainsFunc(inherited, hasOtherLease) {
+		return nil, errors.New("it holds only some of the locks; take the others in a run of their own")
+	}
+	var borrowed []func()
+	giveBack := func() error {
+		for _, giveBack := range borrowed {
+			giveBack()
+		}
+		return nil
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, giveBack())
+		}
+	}()
+	held := &heldLocks{lease: lease, isBorrowed: true, release: giveBack}
+	for _, l := range inherited {
+		if err := o.checkBorrowable(l); err != nil {
+			return nil, err
+		}
+		outer, err := l.from.open()
+		if err != nil {
+			return nil, err
+		}
+		if !o.shared {
+			giveBack, err := outer.Borrow(slices.Index(l.from.Locks, l.name))
+			if err != nil {
+				return nil, err
+			}
+			borrowed = append(borrowed, giveBack)
+		}
+		held.tokens = append(held.tokens, l.holder.Token)
+		held.remaining = outer.Remaining // any lender will do: all pass on the time of one lease
+	}
+	return held, nil
+}
+
+// outerRunsEnvironment returns outerRunsVariable for the command of this run.
+func (o *runOptions) outerRunsEnvironment(runs []outerRun, s *supervisor.Supervisor, lease string, names []string) (
+	string, error,
+) {
+	own := outerRun{Lease: lease, Nodes: o.nodes.addrs, Supervisor: new(s.Address())}
+	for _, text := range names {
+		name, _ := client.ParseName(text) // it was checked
+		own.Locks = append(own.Locks, name)
+	}
+	text, err := json.Marshal(append(runs, own))
+	return outerRunsVariable + "=" + string(text), err
+}
