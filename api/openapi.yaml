@@ -1253,6 +1253,19 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "421": {$ref: "#/components/responses/WrongCluster"}
 
+  /clients/lockd_asyncio.py:
+    get:
+      tags: [health]
+      operationId: pythonAsyncioClient
+      x-lockd-needs: none
+      security: []
+      summary: Download the Python client for asyncio.
+      responses:
+        "200": {description: A module that needs only lockd.py., content: {text/x-python: {schema: {type: string}}}}
+        "400": {$ref: "#/components/responses/InvalidRequest"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
+
   /ui/{page}:
     parameters:
       - {name: page, in: path, required: true, description: "`locks`, `cluster`, or nothing for the longest waits. The files of the pages are here too.", schema: {type: string}}

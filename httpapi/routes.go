@@ -105,6 +105,8 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: "/readyz", needs: needsNothing, handler: s.getReadiness},
 		{method: http.MethodGet, path: "/openapi.yaml", needs: needsNothing, handler: serveFile("application/yaml", api.OpenAPI)},
 		{method: http.MethodGet, path: "/clients/lockd.py", needs: needsNothing, handler: serveFile("text/x-python; charset=utf-8", python.Client)},
+		{method: http.MethodGet, path: "/clients/lockd_asyncio.py", needs: needsNothing,
+			handler: serveFile("text/x-python; charset=utf-8", python.AsyncioClient)},
 	}
 	if s.cfg.MetricsPage != nil {
 		routes = append(routes, &route{method: http.MethodGet, path: "/metrics", needs: access.Metrics, handler: s.getMetrics, checksOwnQuery: true})

@@ -1,4 +1,4 @@
-// Package python has the client for Python programs, which each node serves to them.
+// Package python has the clients for Python programs, which each node serves to them.
 package python
 
 import _ "embed"
@@ -8,3 +8,8 @@ import _ "embed"
 //
 //go:embed lockd.py
 var Client []byte
+
+// AsyncioClient is lockd_asyncio.py, a module for asyncio that needs only lockd.py. It must not be changed at run time.
+//
+//go:embed lockd_asyncio.py
+var AsyncioClient []byte
