@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"lockd/internal/access"
 )
 
 // RunFunc runs a command.
@@ -107,7 +109,7 @@ func PrintError(stderr io.Writer, cmd *cobra.Command, err error) {
 	defer w.Close()
 	for line := range strings.Lines(err.Error()) {
 		line = strings.TrimPrefix(line, "lockd: ") // of package client
-		fmt.Fprintf(w, "%s: %s\n", cmd.CommandPath(), SanitizeText(line))
+		fmt.Fprintf(w, "%s: %s\n", cmd.CommandPath(), SanitizeText(access.HideCredentials(line)))
 	}
 	if errors.As(err, new(UsageError)) {
 		fmt.Fprintf(w, "usage: %s\n\"%s --help\" shows the commands and flags.\n", cmd.UseLine(), cmd.CommandPath())
