@@ -67,7 +67,8 @@ func (h *recipeHost) wantLockToOutlastSignal(script, lock string) {
 	h.t.Helper()
 	h.writeFile("signalled", script)
 	// The step waits for the lock, so it gets it if the script releases early.
-	h.writeFile("migrate", "#!/bin/sh\nkill $PPID\nlockd run -w 500ms -E 0 "+lock+" -- echo two holders 2>/dev/null\n")
+	h.writeFile("migrate", "#!/bin/sh\nkill $PPID\nunset LOCKD_LEASE\n"+
+		"lockd run -w 500ms -E 0 "+lock+" -- echo two holders 2>/dev/null\n")
 	if output := h.run(cli.ExitFailed, "bash ./signalled"); output != "" {
 		h.t.Errorf("after SIGTERM, the script prints %q:\n%s", output, script)
 	}

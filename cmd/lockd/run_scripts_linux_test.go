@@ -2,12 +2,14 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"lockd/client/lockdtest"
 )
@@ -109,4 +111,16 @@ func TestNestedRuns(t *testing.T) {
 			read x <started; . ./variables; lockd run $a -- true; echo $?; echo >finish; wait; lockd run $a -- echo later`,
 			"75 later", "does not descend"},
 	})
+}
+
+func TestAcquireWarnsOfHeldExitZeroInATerminal(t *testing.T) {
+	t.Parallel()
+	keyboard, terminal := openTerminal(t)
+	defer terminal.Close()
+	cmd := lockdProcess(lockdtest.Start(t), "acquire", "-E", "0", "a")
+	cmd.Stderr = terminal
+	if err := errors.Join(cmd.Run(), keyboard.SetDeadline(time.Now().Add(hangTimeout))); err != nil {
+		t.Fatal(err)
+	}
+	waitForLine(t, keyboard, "a refusal also exits with 0")
 }
