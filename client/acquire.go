@@ -40,11 +40,12 @@ var errNoAnswer = errors.New("no node has given an answer in time")
 // Idempotency-Key, which stand for one place in the queue. All but send belongs to the
 // goroutine of the call.
 type acquisition struct {
-	client    *Client
-	callerCtx context.Context // of the call; the Lock's context is derived from it
-	wants     []Want
-	names     []api.LockName
-	plan      waitPlan
+	client     *Client
+	callerCtx  context.Context // of the call; the Lock's context is derived from it
+	generation *generation
+	wants      []Want
+	names      []api.LockName
+	plan       waitPlan
 
 	requestCtx     context.Context // of the requests: it outlives the caller's
 	cancelRequests context.CancelFunc
@@ -77,11 +78,14 @@ type acquireAnswer struct {
 }
 
 // acquire takes locks for Lock and TryLock. maxWait 0 waits as long as ctx.
-func (c *Client) acquire(ctx context.Context, wants []Want, maxWait time.Duration) (*Lock, error) {
+func (c *Client) acquire(ctx context.Context, g *generation, wants []Want, maxWait time.Duration) (*Lock, error) {
 	if len(wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
-	a := &acquisition{client: c, callerCtx: ctx, wants: wants, key: rand.Text(), answers: make(chan acquireAnswer), returned: make(chan struct{})}
+	a := &acquisition{
+		client: c, callerCtx: ctx, generation: g, wants: wants, key: rand.Text(),
+		answers: make(chan acquireAnswer), returned: make(chan struct{}),
+	}
 	for _, w := range wants {
 		name, err := ParseName(w.Name)
 		if err != nil {
@@ -89,8 +93,11 @@ func (c *Client) acquire(ctx context.Context, wants []Want, maxWait time.Duratio
 		}
 		a.names = append(a.names, name)
 	}
-	if ctx.Err() != nil {
-		return nil, a.describe(ctx.Err())
+	c.awaitFirstNode(ctx)
+	g.waits.RLock()
+	defer g.waits.RUnlock()
+	if err := g.err(ctx); err != nil {
+		return nil, a.describe(err)
 	}
 	a.plan = planWait(ctx, c.clock(), maxWait)
 	a.requestCtx, a.cancelRequests = context.WithCancel(context.WithoutCancel(ctx))
@@ -145,6 +152,8 @@ func (a *acquisition) run() (*Lock, error) {
 			}
 		case <-timeout:
 			return nil, a.giveUp(a.explain(errNoAnswer))
+		case <-a.generation.ctx.Done():
+			return nil, a.giveUp(a.generation.err(a.callerCtx))
 		case <-a.callerCtx.Done():
 			if a.plan.end <= a.client.clock() && a.refusal == nil && a.lastErr == nil {
 				// The refusal was due before the deadline: the nodes hang.
@@ -190,7 +199,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	}
 	if a.closedAnswers > 0 && len(a.openNodes) == 0 {
 		// One node may be behind the others, so each gets its turn, without the pause that it asks for.
-		if a.closedAnswers >= len(a.client.nodes.named) {
+		if a.closedAnswers >= len(a.client.nodes.all()) {
 			return nil, err
 		}
 		err = nil
@@ -262,14 +271,18 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	for i, w := range a.wants {
 		modes[i] = api.RequestedMode{Mode: w.Mode, Permits: w.Permits, Limit: w.Limit, Resize: w.Resize}
 	}
-	if len(a.names) == 1 {
+	if len(a.names) == 1 && survivesProxies(a.names[0]) {
 		return newLockRequest(a.names[0], "acquire", a.key, &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0]})
 	}
 	body := &api.MultilockRequest{AcquireOptions: options}
 	for i, name := range a.names {
 		body.Locks = append(body.Locks, api.RequestedLock{LockName: name, RequestedMode: modes[i]})
 	}
-	return &Request{Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body}
+	r := &Request{Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body}
+	if len(a.names) == 1 {
+		r.namespace = a.names[0].Namespace
+	}
+	return r
 }
 
 // sendRequest sends the request once more, and plans the next time. It asks a node that
@@ -315,7 +328,7 @@ func (a *acquisition) newLock(answer acquireAnswer, now time.Duration) *Lock {
 	l.isExclusive = !slices.ContainsFunc(a.wants, func(w Want) bool { return cmp.Or(w.Mode, ModeExclusive) != ModeExclusive })
 	l.holdUntil, l.hasLongTTL = now+a.client.Hold, a.client.Hold > l.ttl
 	l.tokens = []uint64{answer.grant.Token}
-	if len(a.names) > 1 {
+	if len(a.names) > 1 || len(answer.grant.Grants) > 0 {
 		l.tokens = make([]uint64, len(a.names))
 		for i, granted := range answer.grant.Grants[:min(len(answer.grant.Grants), len(a.names))] {
 			l.tokens[i] = granted.Token

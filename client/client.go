@@ -33,13 +33,12 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,7 +79,8 @@ type Client struct {
 	// belongs to the same cluster. New sets it unless LOCKD_IGNORE_LEADER_HINTS is empty, 0 or false.
 	IgnoreLeaderHints bool
 	// HTTPClient sends the requests. It should have no Timeout, and follows no redirects.
-	// Nil stands for a client that fits, with the certificates of Credentials.
+	// Nil stands for a client that fits, with the certificates of Credentials. Only that one
+	// treats each address of a DNS name as a node.
 	HTTPClient *http.Client
 	// ObserveCall is called after each request to a node, from many goroutines at
 	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported.
@@ -89,20 +89,24 @@ type Client struct {
 	// token ends. Nodes tell that in its last 14 days.
 	ObserveTokenExpiry func(time.Time)
 
-	nodes       *nodeList
-	clock       func() time.Duration // see newClock
-	defaultHTTP func() (*http.Client, error)
-	lastToken   atomic.Pointer[fileToken]
-	renewer     *leaseRenewer
-	cleanups    backgroundCalls // requests that outlive the call that began them
-	probes      backgroundCalls // of leader hints
+	nodes      *nodeList
+	clock      func() time.Duration // see newClock
+	addrErr    error                // a malformed address fails every request
+	namesOnce  func() []*hostName
+	lookupIP   func(ctx context.Context, host string) ([]netip.Addr, error)
+	transports transports
+	generation atomic.Pointer[generation]
+	lastToken  atomic.Pointer[fileToken]
+	renewer    *leaseRenewer
+	cleanups   backgroundCalls // requests that outlive the call that began them
+	probes     backgroundCalls // of leader hints
 }
 
 // Call describes one request to one node.
 type Call struct {
 	Method   string
 	Path     string // without the query, and never with the secret of a lease
-	Addr     string // base URL of the node
+	Addr     string // base URL of the node, without a password
 	Status   int    // 0 if there was no answer
 	Err      error  // nil if the request succeeded
 	Duration time.Duration
@@ -112,68 +116,47 @@ type Call struct {
 // "https://lockd.example.com". Without addrs, it takes the comma-separated list in
 // the environment variable LOCKD_ADDR, or else 127.0.0.1:8080. The nodes may be
 // only a part of the cluster, and are asked in turn when one does not answer.
+//
+// Each IP address of a DNS name counts as a node. A URL may have a path, and user:password for a proxy. If an address
+// is malformed, Check and the calls that choose a node fail.
 func New(addrs ...string) *Client {
+	source := "the addresses of the nodes"
 	if len(addrs) == 0 {
-		addrs = strings.Split(os.Getenv("LOCKD_ADDR"), ",")
+		source, addrs = "LOCKD_ADDR", splitAddrs(os.Getenv("LOCKD_ADDR"))
 	}
+	addrs, err := cleanAddrs(addrs)
 	host, _ := os.Hostname() // "" is a usable name
 	c := &Client{
 		Owner:       fmt.Sprintf("%s on %s", filepath.Base(os.Args[0]), host),
 		nodes:       newNodeList(addrs),
 		clock:       newClock(),
+		lookupIP:    lookupIP,
 		Credentials: CredentialsFromEnvironment(),
 	}
 	c.IgnoreLeaderHints = ignoreLeaderHintsFromEnvironment()
-	c.defaultHTTP = sync.OnceValues(c.newHTTPClient)
+	if err != nil {
+		c.addrErr = fmt.Errorf("%s: %w", source, err)
+	}
+	c.namesOnce = sync.OnceValue(func() []*hostName { return findHostNames(c.nodes.named, http.ProxyFromEnvironment) })
+	c.generation.Store(newGeneration())
 	c.renewer = newLeaseRenewer(c)
 	return c
 }
 
-// Limits of the default HTTP client.
-const (
-	dialTimeout = 2 * time.Second
-	// maxIdleConns is for many goroutines that take locks: each of them needs a
-	// connection while it waits.
-	maxIdleConns = 100
-)
-
-func (c *Client) newHTTPClient() (*http.Client, error) {
-	config, err := c.Credentials.TLSConfig()
-	if err != nil {
-		return nil, err
+// Check returns the error that every request would fail with, such as a malformed address or token, or a file that
+// cannot be read. It sends nothing.
+func (c *Client) Check() error {
+	if c.addrErr != nil {
+		return c.addrErr
 	}
-	transport := &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: dialTimeout}).DialContext,
-		TLSHandshakeTimeout: 2 * dialTimeout,
-		TLSClientConfig:     config, // with it, the transport leaves HTTP/2 out: see closeIdleConnections
-		MaxIdleConns:        maxIdleConns,
-		MaxIdleConnsPerHost: maxIdleConns,
-		IdleConnTimeout:     time.Minute, // less than that of a node
+	if _, err := c.httpClient(""); err != nil {
+		return err
 	}
-	return &http.Client{Transport: transport, CheckRedirect: refuseRedirect}, nil
-}
-
-// refuseRedirect is for http.Client.CheckRedirect. No node redirects. A redirected request
-// for a lock could be sent twice, and would take the access token elsewhere.
-func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-
-func (c *Client) httpClient() (*http.Client, error) {
-	if c.HTTPClient == nil {
-		return c.defaultHTTP()
+	_, err := c.accessToken()
+	if err == nil && !slices.ContainsFunc(c.nodes.named, c.canAuthorizeAt) {
+		return newPlainTextError(c.nodes.named[0])
 	}
-	own := *c.HTTPClient
-	own.CheckRedirect = refuseRedirect
-	return &own, nil
-}
-
-// closeIdleConnections has the next requests open new connections. When a node did not answer, the
-// connections that are left may be as dead as that of the request, although the node can be
-// reached again. HTTP/2 would go on using a single dead connection.
-func (c *Client) closeIdleConnections() {
-	if httpClient, err := c.httpClient(); err == nil { // else no request was sent
-		httpClient.CloseIdleConnections()
-	}
+	return err
 }
 
 func (c *Client) ttl() time.Duration {
@@ -188,29 +171,13 @@ func (c *Client) ttl() time.Duration {
 // MaxWait bounds the time that Lock waits.
 //
 // The error is ErrHeld if others held a lock until MaxWait or the deadline of ctx
-// was over. The error also is that of ctx if ctx has ended.
+// was over. The error also is that of ctx if ctx has ended, and ErrClosed after Close.
 func (c *Client) Lock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, wants, c.MaxWait)
+	return c.acquire(ctx, c.generation.Load(), wants, c.MaxWait)
 }
 
 // TryLock takes all locks, or returns ErrHeld if others hold one of them. It gives
 // up after a few seconds if no node answers.
 func (c *Client) TryLock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, wants, noWait)
-}
-
-// Close releases all locks that are still held, and waits until requests have
-// ended that clean up after calls which were cancelled. A program that exits right
-// after a cancelled Lock should call Close: else a lock that was just being granted
-// stays closed until its TTL is over. The Client can be used again.
-func (c *Client) Close() error {
-	var errs []error
-	for _, l := range c.renewer.heldLocks() {
-		errs = append(errs, l.Unlock())
-	}
-	c.cleanups.Wait()
-	c.nodes.cancelProbes()
-	c.probes.Wait()
-	c.closeIdleConnections()
-	return errors.Join(errs...)
+	return c.acquire(ctx, &generation{ctx: context.Background()}, wants, noWait) // no wait for Close to cancel
 }

@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -43,24 +46,68 @@ func testCloseWhileOthersLock(t *testing.T, rounds int) {
 	}
 }
 
-// Close does not wait for locks that other goroutines wait for.
-func TestCloseWhileAnotherWaits(t *testing.T) {
+// Close cancels a wait without delay, and releases a grant that crosses the cancellation.
+func TestCloseCancelsAWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-		f.answer = func(*fakeRequest) any {
+		f.answer = func(r *fakeRequest) any {
+			switch {
+			case r.isFor("release"):
+				return struct{}{}
+			case strings.Contains(r.body, `"wait":"0s"`):
+				return grantFor(time.Minute)
+			}
 			time.Sleep(maxRequestWait)
 			return refusedHeld
 		}
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		go c.Lock(ctx, Exclusive("jobs/nightly"))
+		ended := make(chan error)
+		go func() {
+			_, err := c.Lock(t.Context(), Exclusive("jobs/nightly"))
+			ended <- err
+		}()
 		time.Sleep(time.Minute)
-		began := time.Now()
-		time.AfterFunc(time.Hour, cancel)
+		if err := c.Close(); err != nil || len(f.sent("release")) != 1 {
+			t.Errorf("Close has sent %d releases: %v", len(f.sent("release")), err)
+		}
+		if err := <-ended; !errors.Is(err, ErrClosed) || f.elapsed() != time.Minute {
+			t.Errorf("after %v: %v", f.elapsed(), err)
+		}
+	})
+}
+
+func TestCloseCancelsLeadAndWatch(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		f.answer = func(r *fakeRequest) any {
+			if r.Method == http.MethodGet {
+				return hang()
+			}
+			return grantFor(time.Minute)
+		}
+		ended := make(chan error)
+		go func() {
+			ended <- c.Lead(t.Context(), "jobs/leader", func(ctx context.Context, _ uint64) error {
+				<-ctx.Done()
+				return nil
+			})
+		}()
+		go func() {
+			for _, err := range c.Watch(t.Context(), "jobs/leader") {
+				ended <- err
+			}
+		}()
+		synctest.Wait()
 		if err := c.Close(); err != nil {
 			t.Error(err)
 		}
-		if took := time.Since(began); took > 0 {
-			t.Errorf("Close took %v", took)
+		for range 2 {
+			if err := <-ended; !errors.Is(err, ErrClosed) {
+				t.Error(err)
+			}
+		}
+		if terms := len(f.sent("acquire")); terms != 1 {
+			t.Errorf("the client has led %d times", terms)
+		}
+		if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil {
+			t.Errorf("the client cannot be used again: %v", err)
 		}
 	})
 }

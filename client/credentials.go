@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -17,14 +18,15 @@ import (
 // is. All files are in PEM, except that of the token.
 type Credentials struct {
 	// CACertFile has the certificates of the authorities that sign those of the nodes. New
-	// takes it from LOCKD_CACERT. The default is the authorities of the system.
+	// takes it from LOCKD_CACERT. The default is the authorities of the system. A change is
+	// used within a second.
 	CACertFile string
 	// ClientCertFile and ClientKeyFile are shown to nodes that ask for a certificate. New
 	// takes them from LOCKD_CLIENT_CERT and LOCKD_CLIENT_KEY. They are read again for each
 	// connection.
 	ClientCertFile, ClientKeyFile string
 	// AccessToken is sent with each request, but over plain HTTP only to this machine. New
-	// takes it from LOCKD_TOKEN.
+	// takes it from LOCKD_TOKEN. White space, quotes and "Bearer " around a token are ignored.
 	AccessToken string
 	// AccessTokenFile has the token, and takes precedence over AccessToken. New takes it
 	// from LOCKD_TOKEN_FILE. A change is used within a second.
@@ -42,25 +44,33 @@ func CredentialsFromEnvironment() Credentials {
 	}
 }
 
-// accessTokenFromEnvironment returns "" if LOCKD_TOKEN has the fencing token of "lockd run".
+const (
+	tokenPrefix = "lockd_"
+	// malformedToken stands for a LOCKD_TOKEN that is not a token of lockd. It fails every request. With "" in its
+	// place, callers would fall back to other credentials, which may allow more.
+	malformedToken = "(malformed token)"
+)
+
+// accessTokenFromEnvironment returns "" if LOCKD_TOKEN has the fencing tokens of "lockd run".
 func accessTokenFromEnvironment() string {
-	if token := os.Getenv("LOCKD_TOKEN"); strings.HasPrefix(token, "lockd_") {
-		return token
+	text := os.Getenv("LOCKD_TOKEN")
+	token, err := parseToken(text)
+	switch {
+	case text == "", err == nil && strings.Trim(token, "0123456789,") == "":
+		return ""
+	case !strings.HasPrefix(token, tokenPrefix):
+		return malformedToken
 	}
-	return ""
+	return token
 }
 
 // TLSConfig returns the configuration for connections to nodes.
 func (c Credentials) TLSConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CACertFile != "" {
-		text, err := os.ReadFile(c.CACertFile)
-		if err != nil {
+		var err error
+		if config.RootCAs, err = c.readCAs(); err != nil {
 			return nil, fmt.Errorf("the authorities of the nodes (LOCKD_CACERT): %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("the authorities of the nodes (LOCKD_CACERT): %s has no certificate in PEM", c.CACertFile)
 		}
 	}
 	if c.ClientCertFile == "" && c.ClientKeyFile == "" {
@@ -73,19 +83,33 @@ func (c Credentials) TLSConfig() (*tls.Config, error) {
 	return config, nil
 }
 
+func (c Credentials) readCAs() (*x509.CertPool, error) {
+	text, err := readTextFile(c.CACertFile)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("%s has no certificate in PEM", c.CACertFile)
+	}
+	return pool, nil
+}
+
 func (c Credentials) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	if c.ClientCertFile == "" || c.ClientKeyFile == "" {
 		return nil, errors.New("a client certificate needs two files: LOCKD_CLIENT_CERT and LOCKD_CLIENT_KEY")
 	}
-	pair, err := tls.LoadX509KeyPair(c.ClientCertFile, c.ClientKeyFile)
-	if err != nil {
+	certificate, certificateErr := readTextFile(c.ClientCertFile)
+	key, keyErr := readTextFile(c.ClientKeyFile)
+	pair, err := tls.X509KeyPair(certificate, key)
+	if err := cmp.Or(certificateErr, keyErr, err); err != nil {
 		return nil, fmt.Errorf("the client certificate (LOCKD_CLIENT_CERT, LOCKD_CLIENT_KEY): %w", err)
 	}
 	return &pair, nil
 }
 
-// tokenFileInterval is the time between two looks at Credentials.AccessTokenFile.
-const tokenFileInterval = time.Second
+// fileInterval is the time between two reads of the token file, or of the CA file.
+const fileInterval = time.Second
 
 // fileToken is the content of Credentials.AccessTokenFile.
 type fileToken struct {
@@ -97,15 +121,26 @@ type fileToken struct {
 // missing file is being replaced if it had a token before, which then still counts.
 func (c *Client) accessToken() (string, error) {
 	file := c.Credentials.AccessTokenFile
+	if file == "" && c.Credentials.AccessToken == "" {
+		return "", nil
+	}
 	if file == "" {
-		return c.Credentials.AccessToken, nil
+		token, err := parseToken(c.Credentials.AccessToken)
+		if err != nil {
+			return "", fmt.Errorf("the access token (LOCKD_TOKEN): %w", err)
+		}
+		return token, nil
 	}
 	last := c.lastToken.Load()
-	if last != nil && time.Since(last.readAt) < tokenFileInterval {
+	if last != nil && time.Since(last.readAt) < fileInterval {
 		return last.text, nil
 	}
-	text, err := os.ReadFile(file)
-	if token := strings.TrimSpace(string(text)); token != "" {
+	text, err := readTextFile(file)
+	if trimSpace(string(text)) != "" {
+		token, err := parseToken(string(text))
+		if err != nil {
+			return "", fmt.Errorf("the access token (LOCKD_TOKEN_FILE) in %s: %w", file, err)
+		}
 		c.lastToken.Store(&fileToken{text: token, readAt: time.Now()})
 		return token, nil
 	}
@@ -119,18 +154,23 @@ func (c *Client) accessToken() (string, error) {
 }
 
 // Authorize adds the access token to a request, if the Client has one. Do and SendTo do
-// that themselves. The error says that the token would cross the network in plain text, or
-// that its file cannot be read.
+// that themselves. The error says that the token would cross the network in plain text, that
+// it is malformed, or that its file cannot be read.
 func (c *Client) Authorize(r *http.Request) error {
 	token, err := c.accessToken()
 	if err != nil || token == "" {
 		return err
 	}
 	if !isConfidential(r.URL) {
-		return fmt.Errorf("%s://%s is not asked: the access token would cross the network unencrypted; name an https:// address, or unset LOCKD_TOKEN and LOCKD_TOKEN_FILE", r.URL.Scheme, r.URL.Host)
+		return newPlainTextError(r.URL.Scheme + "://" + r.URL.Host)
 	}
 	r.Header.Set("Authorization", "Bearer "+token)
 	return nil
+}
+
+func newPlainTextError(node string) error {
+	return fmt.Errorf("%s is not asked: the access token would cross the network unencrypted; "+
+		"name an https:// address, or unset LOCKD_TOKEN and LOCKD_TOKEN_FILE", node)
 }
 
 // isConfidential reports whether nobody on the network can read requests to a URL.

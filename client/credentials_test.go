@@ -150,7 +150,7 @@ func TestTokenFileIsReadAgain(t *testing.T) {
 			if err := c.Do(t.Context(), Request{Path: "/"}, nil); err != nil {
 				t.Error(err)
 			}
-			time.Sleep(tokenFileInterval)
+			time.Sleep(fileInterval)
 		}
 		if got := strings.Join(*sent, ", "); got != "localhost first, localhost first, localhost second" {
 			t.Error(got)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -86,7 +87,7 @@ func (l *Lock) ClosedFor(ctx context.Context) time.Duration {
 			return 0
 		}
 		var state State
-		sentAt, err := l.client.send(ctx, &Request{Path: name.Path(), namespace: name.Namespace}, callTimeout, &state)
+		sentAt, err := l.client.send(ctx, &Request{Lock: name, namespace: name.Namespace}, callTimeout, &state)
 		if err != nil || state.LastToken != l.tokens[i] {
 			return 0
 		}
@@ -150,13 +151,32 @@ func (c *Client) release(ctx context.Context, names []api.LockName, lease string
 	if lockDelay > 0 {
 		body.LockDelay = lockDelay.String()
 	} else if len(names) > 1 {
-		return c.sendUntilAnswered(ctx, &Request{Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text(), Body: body}, callTimeout, nil)
+		return c.sendUntilAnswered(ctx, newMultilockRelease(body), callTimeout, nil)
+	} else if !survivesProxies(names[0]) {
+		return c.releaseByBody(ctx, names[0], lease)
 	}
 	var errs []error
 	for _, name := range names { // one of them may have been taken away
 		errs = append(errs, c.sendUntilAnswered(ctx, newLockRequest(name, "release", rand.Text(), body), callTimeout, nil))
 	}
 	return errors.Join(errs...)
+}
+
+func newMultilockRelease(body any) *Request {
+	return &Request{Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text(), Body: body}
+}
+
+// releaseByBody releases one lock without putting its name in the path, and fails like a release by path.
+func (c *Client) releaseByBody(ctx context.Context, name api.LockName, lease string) error {
+	r := newMultilockRelease(map[string]any{"lease": lease, "locks": []api.LockName{name}})
+	r.namespace = name.Namespace
+	var result struct {
+		NotHeld []api.LockName `json:"not_held"`
+	}
+	if err := c.sendUntilAnswered(ctx, r, callTimeout, &result); err != nil || len(result.NotHeld) == 0 {
+		return err
+	}
+	return &Error{api.Problem{Status: http.StatusConflict, Code: api.NotHolder, Detail: "the lease does not hold the lock"}}
 }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that
@@ -228,35 +248,41 @@ func ParseName(name string) (api.LockName, error) {
 
 // newLockRequest returns a request to change one lock, which its leader should get.
 func newLockRequest(name api.LockName, action, key string, body any) *Request {
-	return &Request{Method: http.MethodPost, Path: name.Path() + "/" + action, IdempotencyKey: key, Body: body, namespace: name.Namespace}
+	return &Request{
+		Method: http.MethodPost, Lock: name, Path: "/" + action, IdempotencyKey: key, Body: body,
+		namespace: name.Namespace,
+	}
 }
 
 // Lead runs lead whenever this client leads, that is while it holds the lock name. The
 // context of lead is that of the lock, and token is the fencing token. Lead returns
-// when ctx ends, or with the error of lead.
+// when ctx ends, with the error of lead, or with ErrClosed after Close.
 //
 // If the leadership is lost, the context of lead is done. When lead has returned after
 // that, with any error, Lead waits for the leadership again. It also does so if lead
 // returns nil, which hands the leadership to the next client in the queue.
 func (c *Client) Lead(ctx context.Context, name string, lead func(ctx context.Context, token uint64) error) error {
+	g := c.generation.Load()
 	for {
-		if err := c.leadOnce(ctx, name, lead); err != nil {
+		if err := c.leadOnce(ctx, g, name, lead); err != nil {
 			return err
 		}
 	}
 }
 
 // leadOnce leads once, and returns nil if Lead should go on.
-func (c *Client) leadOnce(ctx context.Context, name string, lead func(ctx context.Context, token uint64) error) error {
-	l, err := c.acquire(ctx, []Want{Exclusive(name)}, 0)
+func (c *Client) leadOnce(
+	ctx context.Context, g *generation, name string, lead func(ctx context.Context, token uint64) error,
+) error {
+	l, err := c.acquire(ctx, g, []Want{Exclusive(name)}, 0)
 	if err != nil {
 		return err
 	}
 	defer l.Unlock() // also if lead panics
 	err = lead(l.Context(), l.Token())
 	switch lost := errors.Is(l.Unlock(), ErrLost); {
-	case ctx.Err() != nil:
-		return ctx.Err()
+	case g.err(ctx) != nil:
+		return g.err(ctx)
 	case lost:
 		return nil
 	}
@@ -269,7 +295,7 @@ type State = api.LockState
 // Watch yields the state of a lock, and the new state after each change, until ctx
 // ends. Changes that follow each other quickly may be yielded as one. While no node
 // answers, Watch goes on asking. The last pair has the error that ended the sequence,
-// which is that of ctx if ctx has ended.
+// which is that of ctx if ctx has ended, and ErrClosed after Close.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error] {
 	return func(yield func(State, error) bool) {
 		lock, err := ParseName(name)
@@ -277,15 +303,16 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 			yield(State{}, err)
 			return
 		}
-		r := &Request{Method: http.MethodGet, Path: lock.Path(), namespace: lock.Namespace}
+		g := c.generation.Load()
+		requestCtx, cancel := g.bind(ctx)
+		defer cancel()
+		c.awaitFirstNode(requestCtx)
+		r := &Request{Method: http.MethodGet, Lock: lock, namespace: lock.Namespace}
 		wait := callTimeout
 		for lastIndex, isFirst := uint64(0), true; ; isFirst = false {
 			var state State
-			if err := c.sendUntilAnswered(ctx, r, wait, &state); err != nil {
-				if ctx.Err() != nil {
-					err = ctx.Err()
-				}
-				yield(State{}, fmt.Errorf("lockd: watch %s: %w", name, err))
+			if err := c.sendUntilAnswered(requestCtx, r, wait, &state); err != nil {
+				yield(State{}, fmt.Errorf("lockd: watch %s: %w", name, cmp.Or(g.err(ctx), err)))
 				return
 			}
 			// Without a change, the node answers at the end of the wait.
@@ -293,7 +320,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 				return
 			}
 			lastIndex, wait = state.Index, maxRequestWait+callTimeout
-			r.Path = fmt.Sprintf("%s?index=%d&wait=%v", lock.Path(), lastIndex, maxRequestWait)
+			r.Path = fmt.Sprintf("?index=%d&wait=%v", lastIndex, maxRequestWait)
 			r.namespace = "" // at a hint, a wait could not be told from silence
 		}
 	}

@@ -16,10 +16,13 @@ const maxKnownLeaders = 1000
 // nodeList chooses the node for each request: the leader of the namespace if it is
 // named or confirmed, or else the node that answered last of those that the user named.
 type nodeList struct {
-	named []string // base URLs; never changed. Other nodes are hints.
+	named []string                 // base URLs without passwords; never changed. Other nodes are hints.
+	users map[string]*url.Userinfo // by base URL; never changed
 
-	mu      sync.Mutex
-	order   []string // of the named nodes; the first one is asked next
+	mu sync.Mutex
+	// nodes is named, with one entry for each IP address of a resolved name. It is replaced, never modified.
+	nodes   []string
+	order   []string // of nodes; the first one is asked next
 	leaders map[string]string
 	cluster string // that a named node has last reported
 	// hints has the leaders that were probed or have failed.
@@ -28,15 +31,18 @@ type nodeList struct {
 
 func newNodeList(addrs []string) *nodeList {
 	n := &nodeList{leaders: make(map[string]string), hints: make(map[string]hint)}
+	n.users = make(map[string]*url.Userinfo)
 	for _, addr := range addrs {
-		if node := baseURL(addr); node != "" && !slices.Contains(n.named, node) {
+		node, user := cutUser(baseURL(addr))
+		if node != "" && !slices.Contains(n.named, node) {
 			n.named = append(n.named, node)
+			n.users[node] = user
 		}
 	}
 	if len(n.named) == 0 {
 		n.named = []string{"http://" + defaultAddr}
 	}
-	n.order = n.named
+	n.nodes, n.order = n.named, n.named
 	return n
 }
 
@@ -49,11 +55,68 @@ func baseURL(addr string) string {
 	return "http://" + addr
 }
 
-func (n *nodeList) isNamed(node string) bool { return slices.Contains(n.named, node) }
+// cutUser takes the user and the password out of a URL, so that errors can show the rest.
+func cutUser(base string) (string, *url.Userinfo) {
+	u, err := url.Parse(base)
+	if err != nil || u.User == nil {
+		return base, nil
+	}
+	user := u.User
+	u.User = nil
+	return u.String(), user
+}
+
+// cutIP splits a node into its base URL and the IP address to connect to, which is "" unless it is a resolved name.
+func cutIP(node string) (base, ip string) {
+	base, ip, _ = strings.Cut(node, "#")
+	return base, ip
+}
+
+// isNamed reports whether a node is a configured address, or was resolved from one.
+func (n *nodeList) isNamed(node string) bool {
+	base, _ := cutIP(node)
+	return slices.Contains(n.named, base)
+}
+
+// all returns the named nodes. The caller must not modify them.
+func (n *nodeList) all() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.nodes
+}
 
 // after returns the named node that follows another one.
 func (n *nodeList) after(node string) string {
-	return n.named[(slices.Index(n.named, node)+1)%len(n.named)]
+	nodes := n.all()
+	return nodes[(slices.Index(nodes, node)+1)%len(nodes)]
+}
+
+// setIPs replaces the nodes of a configured address, and reports whether it has dropped an IP address. The nodes that
+// remain keep their order, whatever order the resolver returns, so that the client stays with one that works.
+func (n *nodeList) setIPs(base string, ips []string) (hasDropped bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	isGone := func(node string) bool {
+		nodeBase, ip := cutIP(node)
+		return nodeBase == base && !slices.Contains(ips, ip)
+	}
+	var added []string
+	for _, ip := range ips {
+		if node := base + "#" + ip; !slices.Contains(n.nodes, node) {
+			added = append(added, node)
+		}
+	}
+	replace := func(nodes []string) []string {
+		at := slices.IndexFunc(nodes, isGone)
+		if at < 0 {
+			at = len(nodes)
+		}
+		return slices.DeleteFunc(slices.Concat(nodes[:at], added, nodes[at:]), isGone)
+	}
+	hasDropped = slices.ContainsFunc(n.nodes, func(node string) bool { return node != base && isGone(node) })
+	n.nodes, n.order = replace(n.nodes), replace(n.order)
+	maps.DeleteFunc(n.leaders, func(_, leader string) bool { return isGone(leader) })
+	return hasDropped
 }
 
 // choose returns the node to ask about a namespace, "" for requests about several. busy
@@ -93,6 +156,12 @@ func leaderURL(node, leaderAddr string) string {
 func (n *nodeList) noteLeader(now time.Duration, namespace, leader string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if i := slices.IndexFunc(n.order, func(node string) bool {
+		base, _ := cutIP(node)
+		return base == leader
+	}); i >= 0 {
+		leader = n.order[i] // with the IP address of a configured name
+	}
 	if namespace == "" || leader == "" || now < n.hints[leader].ignoredUntil {
 		return
 	}

@@ -265,7 +265,10 @@ func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Dura
 	for _, l := range batch {
 		leases = append(leases, l.lease)
 	}
-	node := cmp.Or(lane.node, r.client.nodes.choose(r.client.clock(), "", nil))
+	node := lane.node
+	if !slices.Contains(r.client.nodes.all(), node) { // none yet, or its name has other addresses now
+		node = r.client.nodes.choose(r.client.clock(), "", nil)
+	}
 	r.mu.Unlock()
 
 	var answer api.KeepaliveResults

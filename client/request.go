@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,9 @@ const (
 type Request struct {
 	Method string // GET if ""
 	Path   string // with the query, such as "/v1/cluster/ring?namespace=jobs"
+	// Lock, if set, is the lock that the request is about. Path is then relative to the lock, such as "" or
+	// "/force-release", and the name is sent in a form that proxies do not change.
+	Lock api.LockName
 	// IdempotencyKey makes a change safe to repeat: of all requests with the same key,
 	// the cluster carries out one.
 	IdempotencyKey string
@@ -53,7 +57,9 @@ type Request struct {
 // api.OutcomeUnknown: then only a request with the same IdempotencyKey is safe.
 func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 	var failures []error // the last one of each node
-	isReached, mayBeDone := false, false
+	isReached, mayBeDone, isResolvedAgain := false, false, false
+	c.awaitFirstNode(ctx)
+	known := c.nodes.all()
 	for attempts := 1; ; attempts++ {
 		_, err := c.send(ctx, &r, changeTimeout, answer)
 		if err == nil || !isRetryable(err) || codeOf(err) == api.Internal {
@@ -63,10 +69,14 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 			isReached = true
 			mayBeDone = mayBeDone || codeOf(err) != api.Unavailable && codeOf(err) != api.QuotaExceeded
 		}
-		nodes := len(c.nodes.named)
+		nodes := len(known)
 		failures = append(failures[max(len(failures)-nodes+1, 0):], err)
 		if !isReached && attempts >= nodes {
-			return newNoAnswerError(failures, mayBeDone)
+			current := c.Nodes(ctx) // a name may have other addresses by now
+			if slices.Equal(current, known) || isResolvedAgain {
+				return newNoAnswerError(failures, mayBeDone)
+			}
+			known, attempts, isResolvedAgain = current, 0, true
 		}
 		sleep(ctx, c.pauseAfter(attempts, err))
 		if ctx.Err() != nil {
@@ -83,6 +93,20 @@ var errNotSendable = errors.New("lockd: the request cannot be sent")
 // the body. An answer other than success comes together with an *Error, and only then its
 // body need not be closed.
 func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Response, error) {
+	if r.Lock == (api.LockName{}) {
+		return c.roundTrip(ctx, addr, r.Path, &r)
+	}
+	if !survivesProxies(r.Lock) {
+		resp, err := c.roundTrip(ctx, addr, pathWithLockInQuery(r.Lock, r.Path), &r)
+		if resp == nil || resp.StatusCode != http.StatusBadRequest { // older nodes refuse the parameter
+			return resp, err
+		}
+	}
+	return c.roundTrip(ctx, addr, r.Lock.Path()+r.Path, &r)
+}
+
+// roundTrip is SendTo with the final path.
+func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (*http.Response, error) {
 	raw, isRaw := r.Body.(json.RawMessage)
 	if r.Body != nil && !isRaw {
 		var err error
@@ -90,10 +114,16 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 			return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 		}
 	}
-	req, err := http.NewRequestWithContext(ctx, r.Method, baseURL(addr)+r.Path, bytes.NewReader(raw))
+	base, ip := cutIP(addr)
+	base = baseURL(base)
+	req, err := http.NewRequestWithContext(ctx, r.Method, base+path, bytes.NewReader(raw))
+	if _, ok := errors.AsType[*url.Error](err); ok {
+		err = errors.New("its address or path is malformed") // the original quotes the password and the lease
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
+	req.URL.User = cmp.Or(req.URL.User, c.nodes.users[base])
 	maps.Copy(req.Header, r.Header)
 	req.Header.Set("Content-Type", "application/json")
 	if r.IdempotencyKey != "" {
@@ -102,7 +132,7 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 	if err := c.Authorize(req); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
-	httpClient, err := c.httpClient()
+	httpClient, err := c.httpClient(ip)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
@@ -110,6 +140,7 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		err = failed.Err // its URL is too long for a message
 		if errors.As(err, new(x509.UnknownAuthorityError)) {
+			c.transports.expireCAs() // the file may just have been replaced
 			err = fmt.Errorf("%w; name the file of the right authority in LOCKD_CACERT", err)
 		}
 	}
@@ -182,6 +213,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	// alone does not tell whether there was a connection.
 	var wasConnected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { wasConnected.Store(true) }})
+	c.refreshNames(lookupInterval)
 	sentAt = c.clock()
 	status, err := c.exchange(ctx, node, r, answer)
 	now := c.clock()
@@ -199,15 +231,27 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		err = hintError{err}
 	}
 	if c.ObserveCall != nil {
-		c.ObserveCall(Call{Method: cmp.Or(r.Method, http.MethodGet), Path: publicPath(r.Path), Addr: node, Status: status, Err: err, Duration: now - sentAt})
+		base, _ := cutIP(node)
+		c.ObserveCall(Call{
+			Method: cmp.Or(r.Method, http.MethodGet), Path: r.publicPath(), Addr: base,
+			Status: status, Err: err, Duration: now - sentAt,
+		})
 	}
 	if err == nil || !isRetryable(err) {
 		return sentAt, err
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		c.nodes.noteFailure(now, node, isUnusable)
+		c.refreshNames(minLookupInterval)
 	}
 	return sentAt, &nodeError{node, err}
+}
+
+func (r *Request) publicPath() string {
+	if r.Lock != (api.LockName{}) {
+		return publicPath(r.Lock.Path() + r.Path)
+	}
+	return publicPath(r.Path)
 }
 
 // publicPath returns a path without its query, and without the proof that belongs to the
@@ -226,6 +270,9 @@ func publicPath(path string) string {
 
 // exchange sends a request and reads the answer. The status is 0 if none has come.
 func (c *Client) exchange(ctx context.Context, node string, r *Request, answer any) (status int, err error) {
+	if c.addrErr != nil {
+		return 0, fmt.Errorf("%w: %w", errNotSendable, c.addrErr)
+	}
 	request, cluster := *r, c.nodes.clusterFor(node)
 	if cluster != "" {
 		request.Header = http.Header{clusterHeader: {cluster}}
@@ -247,6 +294,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 	if err != nil {
 		return 0, err
 	}
+	if err := checkLockName(r.Lock, resp.StatusCode, raw); err != nil {
+		return resp.StatusCode, err
+	}
 	if answer == nil {
 		answer = &json.RawMessage{}
 	}
@@ -261,7 +311,7 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 // at the same time.
 func (c *Client) pauseAfter(failures int, err error) time.Duration {
 	const mostDoublings = 10
-	pause := min(minRetryPause<<min(failures/len(c.nodes.named), mostDoublings), maxRetryPause)
+	pause := min(minRetryPause<<min(failures/len(c.nodes.all()), mostDoublings), maxRetryPause)
 	if e, ok := errors.AsType[*Error](err); ok {
 		pause = max(pause, min(time.Duration(e.RetryAfterMillis)*time.Millisecond, maxRetryPause))
 	}

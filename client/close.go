@@ -1,0 +1,67 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+)
+
+// ErrClosed is returned by the calls of Lock, Lead and Watch that Close has cancelled. Errors wrap it.
+var ErrClosed = errors.New("lockd: the client was closed")
+
+// generation stands for the calls that begin between two calls of Close.
+type generation struct {
+	ctx    context.Context // is done once Close was called
+	cancel context.CancelFunc
+	// waits is read-locked by each wait for a lock. By locking it, Close learns that every wait has either registered
+	// its Lock or begun its cleanup.
+	waits sync.RWMutex
+}
+
+func newGeneration() *generation {
+	g := &generation{}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	return g
+}
+
+// bind returns a context that Close cancels too.
+func (g *generation) bind(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(g.ctx, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// err returns why a call has to stop, or nil. The caller's own reason comes first.
+func (g *generation) err(ctx context.Context) error {
+	if ctx.Err() == nil && g.ctx.Err() != nil {
+		return ErrClosed
+	}
+	return ctx.Err()
+}
+
+// Close cancels the running calls of Lock, Lead and Watch, which return ErrClosed, and releases all locks that are
+// still held. It cancels their contexts first, but does not wait for the work under them.
+//
+// Close also waits for the requests that clean up after cancelled calls. A program that exits right after a cancelled
+// Lock should call Close: otherwise a lock that was just being granted stays closed until its TTL is over. The Client
+// can be used again.
+func (c *Client) Close() error {
+	closed := c.generation.Swap(newGeneration())
+	closed.cancel()
+	closed.waits.Lock()
+	held := c.renewer.heldLocks()
+	closed.waits.Unlock()
+	var errs []error
+	for _, l := range held {
+		errs = append(errs, l.Unlock())
+	}
+	c.cleanups.Wait()
+	c.nodes.cancelProbes()
+	c.probes.Wait()
+	c.stopLookups()
+	c.closeIdleConnections()
+	return errors.Join(errs...)
+}
