@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -66,14 +65,19 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
 			c.nodes.addrs, httpClient = []string{"http://localhost"}, adminHTTPClient(c.dataDir)
 		}
-		c.nodes.addrs = slices.DeleteFunc(c.nodes.addrs, func(addr string) bool { return strings.TrimSpace(addr) == "" })
-		if len(c.nodes.addrs) == 0 {
-			return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
-		}
 		c.Call, c.callTimeout = line, defaultCallTimeout
 		c.client = c.nodes.newClient(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }) // may complete c.nodes
 		c.client.HTTPClient = httpClient
+		if c.dataDir != "" {
+			c.client.Credentials = client.Credentials{} // a broken token must not prevent its own recovery
+		}
 		defer func() { c.client.Close() }()
+		if len(c.nodes.addrs) == 0 {
+			return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
+		}
+		if err := c.nodes.checkClient(c.client); err != nil {
+			return err
+		}
 		return run(ctx)
 	}
 }

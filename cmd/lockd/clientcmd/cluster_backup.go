@@ -58,7 +58,7 @@ func (c *call) copyBackup(ctx context.Context, to io.Writer) (size int64, err er
 	progress := cli.StartProgress(c.Stderr)
 	defer progress.Close()
 	var failures []error
-	for _, node := range c.nodes.addrs {
+	for _, node := range c.client.Nodes(ctx) {
 		progress.Report("waiting for "+node, 0, 0)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

@@ -146,6 +146,9 @@ func userAndHost() string {
 
 // lock takes all locks. If it has to wait, it reports for whom.
 func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string, report func(string)) (*client.Lock, error) {
+	if err := o.nodes.checkClient(c); err != nil {
+		return nil, err
+	}
 	wants := make([]client.Want, len(names))
 	for i, name := range names {
 		switch {
@@ -231,6 +234,10 @@ func (c *call) withLease(run func(ctx context.Context, secret, path string) erro
 		}
 		if secret == "" {
 			return cli.Usagef("%s is not set: assign the output of lockd acquire to it, then export it", leaseVariable)
+		}
+		secret, err := client.ParseLease(secret)
+		if err != nil {
+			return cli.Usagef("%s: %w", leaseVariable, err)
 		}
 		return run(ctx, secret, "/v1/leases/"+url.PathEscape(secret))
 	})

@@ -74,7 +74,8 @@ func (c *call) readPages(ctx context.Context, path string, query url.Values) (al
 func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (pages []json.RawMessage, err error) {
 	for l.HoldersNext != 0 {
 		var page api.LockState
-		text, err := c.ask(ctx, client.Request{Path: l.Path() + "?holders_after=" + strconv.FormatUint(l.HoldersNext, 10)}, &page)
+		next := client.Request{Lock: l.LockName, Path: "?holders_after=" + strconv.FormatUint(l.HoldersNext, 10)}
+		text, err := c.ask(ctx, next, &page)
 		if err != nil {
 			return nil, err
 		}
@@ -182,7 +183,7 @@ func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 // showLock prints a lock with all its holders. The JSON also has the fields that api.LockState lacks.
 func (c *call) showLock(ctx context.Context, name api.LockName) error {
 	var l api.LockState
-	text, err := c.ask(ctx, client.Request{Path: name.Path()}, &l)
+	text, err := c.ask(ctx, client.Request{Lock: name}, &l)
 	if err != nil {
 		return err
 	}

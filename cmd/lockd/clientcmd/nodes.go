@@ -23,7 +23,8 @@ import (
 // for the access token itself, because every user of the machine can see the arguments of
 // a process.
 type nodeOptions struct {
-	addrs             []string
+	addrs             []string // lists as the user gave them, until newClient has parsed them
+	addrErr           error
 	credentials       client.Credentials
 	ignoreLeaderHints bool
 }
@@ -46,8 +47,9 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	// Flags that are the same in each command have the variables of package client as defaults.
 	standard := client.CredentialsFromEnvironment()
 	o.credentials.AccessToken = standard.AccessToken
-	f.StringSliceVar(&o.addrs, "addr", strings.Split(cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr), ","),
+	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
 		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
+	f.Lookup("addr").DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
 	f.StringVar(&o.credentials.CACertFile, "cacert", standard.CACertFile,
 		"CA `file` for verifying the nodes' certificates (LOCKD_CACERT); default: the system's CAs")
 	f.StringVar(&o.credentials.ClientCertFile, "client-cert", standard.ClientCertFile,
@@ -60,9 +62,12 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 		"connect only to --addr, never to addresses that nodes advertise (LOCKD_IGNORE_LEADER_HINTS)")
 }
 
-// newClient returns a client for the nodes. It reports once if the access token ends soon.
+// newClient returns a client for the nodes. It reports once if the access token ends soon. Errors in the
+// options are left to checkClient.
 func (o *nodeOptions) newClient(report func(string)) *client.Client {
-	o.useLocalNode()
+	if o.addrErr = o.parseAddrs(); o.addrErr == nil {
+		o.useLocalNode()
+	}
 	c := client.New(o.addrs...)
 	c.Credentials, c.IgnoreLeaderHints = o.credentials, o.ignoreLeaderHints
 	var once sync.Once
@@ -72,6 +77,27 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		})
 	}
 	return c
+}
+
+func (o *nodeOptions) parseAddrs() error {
+	var all []string
+	for _, list := range o.addrs {
+		addrs, err := client.ParseAddrs(list)
+		if err != nil {
+			return cli.Usagef("--addr or LOCKD_ADDR: %w", err)
+		}
+		all = append(all, addrs...)
+	}
+	o.addrs = all
+	return nil
+}
+
+// checkClient returns the errors in the addresses and credentials of a client from newClient. No retry would help.
+func (o *nodeOptions) checkClient(c *client.Client) error {
+	if o.addrErr != nil {
+		return o.addrErr
+	}
+	return c.Check()
 }
 
 // useLocalNode completes the options for nodes on this machine: their data directory has the

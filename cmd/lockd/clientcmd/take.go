@@ -20,7 +20,7 @@ import (
 // takeCall is a call of lockd take.
 type takeCall struct {
 	call
-	path   string // of the lock
+	lock   api.LockName
 	reason string
 	now    bool
 	token  uint64
@@ -46,9 +46,9 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if err != nil {
 		return cli.UsageError{Err: err}
 	}
-	c.path = name.Path()
+	c.lock = name
 	var l api.LockState
-	if err := c.read(ctx, c.path, &l); err != nil {
+	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
 		return err
 	}
 	if _, err := c.readRemainingHolders(ctx, &l); err != nil {
@@ -115,6 +115,8 @@ func (c *takeCall) takeFrom(ctx context.Context, h *api.Holder) (lockDelay time.
 
 func (c *takeCall) forceRelease(ctx context.Context, token uint64, lockDelay time.Duration) error {
 	body := &api.ForceReleaseRequest{Reason: c.reason, Token: token, LockDelay: lockDelay.String()}
-	_, err := c.ask(ctx, client.Request{Method: http.MethodPost, Path: c.path + "/force-release", IdempotencyKey: rand.Text(), Body: body}, nil)
+	_, err := c.ask(ctx, client.Request{
+		Method: http.MethodPost, Lock: c.lock, Path: "/force-release", IdempotencyKey: rand.Text(), Body: body,
+	}, nil)
 	return err
 }

@@ -40,8 +40,9 @@ func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 		if *past {
 			w.lastID = "0"
 		}
-		for {
-			node := w.nodes.addrs[0]
+		for attempt := 0; ; attempt++ {
+			nodes := w.client.Nodes(ctx)
+			node := nodes[attempt%len(nodes)]
 			err := w.readStream(ctx, node)
 			if ctx.Err() != nil {
 				return nil
@@ -50,7 +51,6 @@ func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 				return err
 			}
 			fmt.Fprintf(w.Stderr, "lockd watch: %s: %s; trying again\n", node, cli.SanitizeText(err.Error()))
-			w.nodes.addrs = append(w.nodes.addrs[1:], node)
 			select {
 			case <-ctx.Done():
 			case <-time.After(watchRetryPause):
