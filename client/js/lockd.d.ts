@@ -1,0 +1,185 @@
+// The public API. The source is checked against these declarations, in src/index.js and through its annotations.
+
+export interface ClientOptions {
+  /**
+   * Nodes of one cluster, such as "10.0.0.1:8080" or "https://lockd.example.com", as an array or separated by commas.
+   * Default: LOCKD_ADDR, or else 127.0.0.1:8080.
+   */
+  addrs?: string | readonly string[];
+  /** Shows others who holds the locks. Default: the names of the program and the host. */
+  owner?: string;
+  /** How long a lock stays closed after its holder has crashed: 1 second to 24 hours. Default: 30,000. */
+  ttlMs?: number;
+  /** The access token. Default: LOCKD_TOKEN. */
+  token?: string;
+  /** A file with the access token, which may be replaced at any time. Default: LOCKD_TOKEN_FILE, unless `token` is set. */
+  tokenFile?: string;
+  /** A PEM file with the CA of the nodes. Default: LOCKD_CACERT, or else Node's CAs. */
+  caFile?: string;
+  /** A PEM file with a client certificate. Default: LOCKD_CLIENT_CERT. */
+  certFile?: string;
+  /** A PEM file with the key of the client certificate. Default: LOCKD_CLIENT_KEY. */
+  keyFile?: string;
+  /** PEM text that replaces the corresponding file. */
+  tls?: { ca?: string | Uint8Array; cert?: string | Uint8Array; key?: string | Uint8Array };
+  /** Resolves host names in place of `dns.lookup`. */
+  lookup?: Lookup;
+  /** Receives problems that reject no promise. Default: `process.emitWarning`. */
+  onWarning?: (warning: LockdError) => void;
+}
+
+export type Lookup = (
+  hostname: string,
+  options: { all: true },
+  callback: (error: Error | null, addresses: { address: string }[]) => void,
+) => void;
+
+export interface RequestOptions {
+  /** Cancels the wait: the request rejects with the signal's reason. It has no effect once the callback has started. */
+  signal?: AbortSignal;
+  /** Default: "exclusive". */
+  mode?: "exclusive" | "shared";
+  /** Do not wait: if the lock is held, the callback gets null. */
+  ifAvailable?: boolean;
+  /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
+  waitMs?: number;
+  /** Makes the lock a semaphore with this many permits. All clients must name the same limit. */
+  limit?: number;
+  /** How many permits of the semaphore to take. Default: 1. */
+  permits?: number;
+  /** Shown to others with the lock. */
+  metadata?: Record<string, string>;
+}
+
+export interface LeadOptions {
+  /** Ends the candidacy, and aborts the lock's signal if this client leads. */
+  signal?: AbortSignal;
+  /** Shown to others with the lock, such as the leader's address. */
+  metadata?: Record<string, string>;
+}
+
+export type Mode = "exclusive" | "shared" | "permit";
+
+/** One lock, or several that were granted together. */
+export interface Lock {
+  /** The first of `names`. */
+  readonly name: string;
+  /** The names as they were requested. */
+  readonly names: readonly string[];
+  readonly mode: Mode;
+  /** The fencing token of the first lock. It is greater than the tokens of all earlier holders. */
+  readonly token: number;
+  /** The fencing tokens, in the order of `names`. */
+  readonly tokens: readonly number[];
+  /**
+   * Aborts when the work must stop: the lock is lost or released, or the client is closed. `aborted`, `reason` and
+   * `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked.
+   */
+  readonly signal: AbortSignal;
+}
+
+export interface Holder {
+  lease_id: string;
+  owner: string;
+  mode: Mode;
+  permits: number;
+  token: number;
+  acquired_at: string;
+  metadata?: Record<string, string>;
+  expires_in_ms?: number;
+}
+
+export interface Waiter {
+  lease_id: string;
+  owner: string;
+  mode: Mode;
+  permits: number;
+  /** The first waiter has 1. */
+  position: number;
+  queued_at: string;
+  waited_ms: number;
+  metadata?: Record<string, string>;
+}
+
+/** A lock as the REST API describes it. */
+export interface LockState {
+  namespace: string;
+  lock: string;
+  held: boolean;
+  mode?: Mode;
+  limit?: number;
+  /** The first 100. */
+  holders: Holder[];
+  holders_count: number;
+  /** The first 100. */
+  queue: Waiter[];
+  queue_length: number;
+  /** The rest of a lock-delay. */
+  closed_for_ms?: number;
+  last_token: number;
+  /** Grows with each change of the lock. */
+  index: number;
+}
+
+/** "namespace/lock", or "lock" in the namespace "default". Several locks are granted all or none. */
+export type Names = string | readonly string[];
+
+/** A client of one cluster. Any number of requests can share it. */
+export class Client {
+  /** Connects to no node yet. Throws a TypeError if an option, a variable or a file is unusable. */
+  constructor(options?: ClientOptions);
+
+  /**
+   * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the callback
+   * did, but rejects with a LockLostError if the lock was not held to the end.
+   */
+  request<T>(names: Names, callback: (lock: Lock) => T): Promise<Awaited<T>>;
+  request<T>(
+    names: Names,
+    options: RequestOptions & { ifAvailable?: false },
+    callback: (lock: Lock) => T,
+  ): Promise<Awaited<T>>;
+  request<T>(names: Names, options: RequestOptions, callback: (lock: Lock | null) => T): Promise<Awaited<T>>;
+
+  /** Returns who holds a lock and who waits for it. Rejects if no node responds within 10 seconds. */
+  state(name: string, options?: { signal?: AbortSignal }): Promise<LockState>;
+
+  /**
+   * Runs the callback whenever this client holds the lock, and queues again when the callback has returned or the lock
+   * was lost. Resolves after `signal` or close() has stopped it. Rejects if the callback throws while it still leads.
+   */
+  lead(name: string, callback: (lock: Lock) => unknown): Promise<void>;
+  lead(name: string, options: LeadOptions, callback: (lock: Lock) => unknown): Promise<void>;
+
+  /**
+   * Cancels all waits and aborts the signals of all locks. Resolves when the callbacks have settled and their locks are
+   * released, so a callback must not await it. The client cannot be used again.
+   */
+  close(): Promise<void>;
+}
+
+/** A refusal by the cluster, or a failure to reach it. */
+export class LockdError extends Error {
+  constructor(message: string, details?: { code?: string; status?: number; cause?: unknown });
+  /** The REST API's error code, "lock_lost" or "client_closed". It is "" for a response that is not from lockd. */
+  readonly code: string;
+  /** The HTTP status, or 0 if there was no response. */
+  readonly status: number;
+}
+
+/** Others held the lock until `waitMs` was over. */
+export class LockHeldError extends LockdError {
+  constructor(message: string, holders?: Holder[]);
+  /** Empty during a lock-delay. */
+  readonly holders: Holder[];
+}
+
+/** The lock was taken away or not renewed in time. If the callback threw another error, that is the `cause`. */
+export class LockLostError extends LockdError {
+  constructor(message: string, cause?: unknown);
+}
+
+/** close() was called. */
+export class ClientClosedError extends LockdError {
+  constructor();
+}

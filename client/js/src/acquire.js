@@ -1,0 +1,257 @@
+"use strict";
+
+const { randomUUID } = require("node:crypto");
+const { setMaxListeners } = require("node:events");
+const { now } = require("./clock");
+const { Failure, FailureLog } = require("./failure");
+const { Grant } = require("./grant");
+const { CALL_TIMEOUT_MS, pauseAfter } = require("./retry");
+const { WaitPlan } = require("./wait-plan");
+const { withdraw } = require("./withdraw");
+
+/** @typedef {import("./errors").LockdError} LockdError */
+/** @typedef {import("./transport").Outcome} Outcome */
+
+// How long a bounded wait continues after its end if no node responds, and when any other wait reports that.
+const NO_RESPONSE_MS = 10000;
+// Node fires a longer timer immediately.
+const MAX_TIMER_MS = 2 ** 31 - 1;
+
+/**
+ * @typedef {object} Environment
+ * @property {import("./transport").Transport} transport
+ * @property {(warning: LockdError) => void} warn
+ * @property {(cleanup: Promise<LockdError | null>) => void} addCleanup takes work that outlives the call
+ */
+
+/** One wait for locks: overlapping requests with one Idempotency-Key, which share one place in the queue. */
+class Acquisition {
+  /**
+   * @param {Environment} environment
+   * @param {import("./grant").Want} want
+   * @param {(grant: Grant) => void} resolve
+   * @param {(reason: unknown) => void} reject
+   */
+  constructor(environment, want, resolve, reject) {
+    this.environment = environment;
+    this.nodes = environment.transport.nodes;
+    this.want = want;
+    this.resolve = resolve;
+    this.reject = reject;
+    this.action = `lock ${want.names.join(", ")}`;
+    this.plan = new WaitPlan(now(), want.waitMs);
+    this.request = this.buildRequest();
+    /** Aborts when the acquisition is over. */
+    this.connections = new AbortController();
+    setMaxListeners(0, this.connections.signal);
+    /** @type {import("./nodes").Node[]} The nodes of the open requests. */
+    this.openNodes = [];
+    /** @type {Failure | null} The last lock_held. */
+    this.refusal = null;
+    this.log = new FailureLog();
+    this.failuresInRow = 0;
+    /** Responses in a row that ask for a retry after the end of the wait. */
+    this.closedResponses = 0;
+    /** @type {number | null} Since when all requests have failed without waiting; Infinity after the warning. */
+    this.failingSince = null;
+    /** @type {NodeJS.Timeout | undefined} */
+    this.requestTimer = undefined;
+    /** @type {NodeJS.Timeout | undefined} */
+    this.endTimer = undefined;
+  }
+
+  start() {
+    if (this.want.waitMs + NO_RESPONSE_MS <= MAX_TIMER_MS) {
+      this.endTimer = setTimeout(() => {
+        this.giveUp((this.refusal || this.log).toError(this.action));
+      }, this.want.waitMs + NO_RESPONSE_MS);
+    }
+    this.sendRequest();
+  }
+
+  /**
+   * Names go in the body, where no proxy changes them.
+   * @private
+   * @returns {import("./transport").Request}
+   */
+  buildRequest() {
+    const { locks, mode, limit, permits, metadata, owner, ttlMs } = this.want;
+    const body = {
+      locks: locks.map((name) => ({ ...name, mode, limit, permits })),
+      ttl: `${ttlMs}ms`,
+      wait: `${this.plan.requestWaitMs}ms`,
+      owner,
+      metadata,
+    };
+    return { path: "/v1/multilock/acquire", key: randomUUID(), body };
+  }
+
+  /**
+   * Sends the request to a node that has none of the open ones, and plans the next.
+   * @private
+   */
+  sendRequest() {
+    const { request, connections } = this;
+    const node = this.nodes.choose(this.openNodes);
+    const nextAt = this.plan.nextRequestAt(now(), this.openNodes.length === 0);
+    if (nextAt !== null) {
+      this.sendAfter(nextAt - now());
+    }
+    this.openNodes.push(node);
+    this.environment.transport.send(node, request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, connections.signal)
+      .then((outcome) => {
+        if (request === this.request && !connections.signal.aborted) {
+          this.openNodes.splice(this.openNodes.indexOf(node), 1);
+          this.handleOutcome(outcome);
+        }
+      })
+      .catch((error) => this.giveUp(error));
+  }
+
+  /**
+   * @private
+   * @param {number} ms
+   */
+  sendAfter(ms) {
+    clearTimeout(this.requestTimer);
+    this.requestTimer = setTimeout(() => this.sendRequest(), Math.max(Math.ceil(ms), 0));
+  }
+
+  /**
+   * @private
+   * @param {Outcome} outcome
+   */
+  handleOutcome(outcome) {
+    const { node, sentAt, failure } = outcome;
+    if (failure) {
+      this.handleFailure(failure, sentAt);
+      return;
+    }
+    const grant = Grant.from(this.want, outcome);
+    if (!grant) {
+      this.handleFailure(new Failure(node, 200, { detail: "the response does not grant the requested locks" }), sentAt);
+    } else if (now() >= grant.deadline) {
+      // A retry shows whether the grant still stands.
+      this.handleFailure(new Failure(node, 0, { detail: "the grant arrived too late to be relied on" }), sentAt);
+    } else {
+      this.nodes.prefer(node); // the current node may be one that hangs
+      this.stop();
+      this.resolve(grant);
+    }
+  }
+
+  /**
+   * @private
+   * @param {Failure} failure
+   * @param {number} sentAt
+   */
+  handleFailure(failure, sentAt) {
+    const isHeld = failure.code === "lock_held";
+    if (isHeld) {
+      this.refusal = failure;
+    } else if (failure.isEnded) {
+      // The key stands for a grant that ended before its response arrived.
+      this.request = this.buildRequest();
+      this.openNodes = [];
+    } else if (failure.isRetryable) {
+      this.log.add(failure);
+    } else {
+      this.giveUp(failure.toError(this.action));
+      return;
+    }
+    this.countClosedResponses(failure);
+    if (this.refusal && this.plan.isOver(now())) {
+      this.giveUp(this.refusal.toError(this.action), isHeld);
+    } else if (this.closedResponses >= this.nodes.size && this.openNodes.length === 0) {
+      this.giveUp(failure.toError(this.action));
+    } else {
+      this.planRetry(failure, now() - sentAt > CALL_TIMEOUT_MS);
+    }
+  }
+
+  /**
+   * After a restore, a cluster grants nothing for a while. If that outlasts the wait, the call fails as soon as each
+   * node has said so: one alone may be behind the others.
+   * @private
+   * @param {Failure} failure
+   */
+  countClosedResponses(failure) {
+    if (failure.wasSent) {
+      const isClosed = failure.code === "unavailable" && now() + failure.retryAfterMs > this.plan.end + NO_RESPONSE_MS;
+      this.closedResponses = isClosed ? this.closedResponses + 1 : 0;
+    }
+  }
+
+  /**
+   * @private
+   * @param {Failure} failure
+   * @param {boolean} hasWaited whether the request was open for long enough to have been in the queue
+   */
+  planRetry(failure, hasWaited) {
+    const isHeld = failure.code === "lock_held";
+    this.warnOfOutage(isHeld || (hasWaited && failure.wasSent));
+    if ((isHeld && this.openNodes.length > 0) || (hasWaited && this.openNodes.length > 1)) {
+      return; // the others keep the place in the queue
+    }
+    // A proxy may end each request after a while. The next one must follow immediately to keep the place.
+    this.failuresInRow = hasWaited ? 1 : this.failuresInRow + 1;
+    this.sendAfter(pauseAfter(this.failuresInRow, this.nodes.size, this.closedResponses > 0 ? 0 : failure.retryAfterMs));
+  }
+
+  /**
+   * Without a warning, a wrong address or CA would look like a lock that is never free.
+   * @private
+   * @param {boolean} mayHaveQueued
+   */
+  warnOfOutage(mayHaveQueued) {
+    if (mayHaveQueued || this.openNodes.length > 0) {
+      this.failingSince = null;
+    } else if (this.failingSince === null) {
+      this.failingSince = now();
+    } else if (now() - this.failingSince > NO_RESPONSE_MS) {
+      this.failingSince = Infinity;
+      this.environment.warn(this.log.toError(`still trying to ${this.action}`));
+    }
+  }
+
+  /**
+   * Rejects, and cleans up in the background if a request may still be granted.
+   * @param {unknown} reason
+   * @param {boolean} [isRefused] whether the cluster has just confirmed that the key has no grant
+   */
+  giveUp(reason, isRefused = false) {
+    if (this.connections.signal.aborted) {
+      return;
+    }
+    this.stop();
+    if (this.openNodes.length > 0 || (this.log.mayBeDone && !isRefused)) {
+      this.environment.addCleanup(withdraw(this.environment.transport, this.want, this.request));
+    }
+    this.reject(reason);
+  }
+
+  /** @private */
+  stop() {
+    clearTimeout(this.requestTimer);
+    clearTimeout(this.endTimer);
+    this.connections.abort();
+  }
+}
+
+/**
+ * Waits for locks.
+ * @param {Environment} environment
+ * @param {import("./grant").Want} want
+ * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
+ * @returns {Promise<Grant>}
+ */
+function acquire(environment, want, signal) {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const acquisition = new Acquisition(environment, want, resolve, reject);
+    signal.addEventListener("abort", () => acquisition.giveUp(signal.reason));
+    acquisition.start();
+  });
+}
+
+module.exports = { acquire };

@@ -1,0 +1,99 @@
+"use strict";
+
+const net = require("node:net");
+const querystring = require("node:querystring");
+const { clean, optionOrVariable } = require("./settings");
+
+const DEFAULT_ADDRESS = "127.0.0.1:8080";
+
+/**
+ * @typedef {object} Address
+ * @property {string} label for messages: it has no password
+ * @property {boolean} isTLS
+ * @property {string} host the Host header
+ * @property {string} hostname a DNS name or an IP address, without brackets
+ * @property {number} port
+ * @property {string} basePath "" or a sub-path, without a trailing slash
+ * @property {string} basicAuth the Authorization header for a proxy, or ""
+ */
+
+/**
+ * @param {string | readonly string[] | undefined} addrs
+ * @returns {Address[]} at least one
+ */
+function parseAddresses(addrs) {
+  if (addrs === undefined) {
+    const variable = optionOrVariable(undefined, "addrs", "LOCKD_ADDR");
+    return parseList(splitList(variable && clean(variable.value) ? variable.value : DEFAULT_ADDRESS), "LOCKD_ADDR");
+  }
+  return parseList(typeof addrs === "string" ? splitList(addrs) : addrs, "the option addrs");
+}
+
+/**
+ * @param {string} text with quotes around the whole list, around each address, or none
+ * @returns {string[]}
+ */
+function splitList(text) {
+  return (/["']\s*,/.test(text) ? text : clean(text)).split(",");
+}
+
+/**
+ * @param {readonly string[]} texts
+ * @param {string} source
+ * @returns {Address[]}
+ */
+function parseList(texts, source) {
+  const addresses = [...new Set(texts.map(clean))].filter(Boolean).map((text, i) => {
+    const address = parseAddress(text);
+    if (!address) {
+      throw new TypeError(`address ${i + 1} of ${source} is malformed: write host:port or https://host:port`);
+    }
+    return address;
+  });
+  if (addresses.length === 0) {
+    throw new TypeError(`${source} has no address`);
+  }
+  return addresses;
+}
+
+/**
+ * @param {string} text
+ * @returns {Address | null}
+ */
+function parseAddress(text) {
+  let url;
+  try {
+    url = new URL(text.includes("://") ? text : `http://${text}`);
+  } catch {
+    return null; // the error has the text, which may have a password
+  }
+  const isTLS = url.protocol === "https:";
+  const hostname = url.hostname.replace(/^\[(.*)\]$/, "$1");
+  // An @ in the path is the end of a password with a slash.
+  const hasExtras = /\s/.test(text) || url.search !== "" || url.hash !== "" || url.pathname.includes("@");
+  if ((!isTLS && url.protocol !== "http:") || hasExtras || !/^[\w.:-]+$/.test(hostname)) {
+    return null;
+  }
+  const basePath = url.pathname.replace(/\/+$/, "");
+  const account = querystring.unescape(`${url.username}:${url.password}`);
+  return {
+    label: `${isTLS ? "https://" : ""}${url.host}${basePath}`,
+    isTLS,
+    host: url.host,
+    hostname,
+    port: Number(url.port || (isTLS ? 443 : 80)),
+    basePath,
+    basicAuth: account === ":" ? "" : `Basic ${Buffer.from(account).toString("base64")}`,
+  };
+}
+
+/**
+ * Reports whether nobody on the network can read requests to an address.
+ * @param {Address} address
+ * @returns {boolean}
+ */
+function isConfidential({ isTLS, hostname }) {
+  return isTLS || hostname === "localhost" || hostname === "::1" || (net.isIPv4(hostname) && hostname.startsWith("127."));
+}
+
+module.exports = { parseAddresses, isConfidential };

@@ -1,0 +1,101 @@
+"use strict";
+
+const { LockHeldError } = require("./errors");
+const { lead } = require("./lead");
+const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
+const { Session } = require("./session");
+const { readState } = require("./state");
+
+/** @typedef {import("../lockd").Lock} Lock */
+
+// A symbol that is not enumerable keeps the secrets of a session out of logs that print a Client.
+const SESSION = Symbol("session");
+
+/** The public methods. lockd.d.ts documents them. */
+class Client {
+  /** @param {import("../lockd").ClientOptions} [options] */
+  constructor(options = {}) {
+    checkOptions(options, CLIENT_OPTIONS);
+    this[SESSION] = new Session(options);
+    Object.defineProperty(this, SESSION, { enumerable: false });
+  }
+
+  /**
+   * @template T
+   * @param {import("../lockd").Names} names
+   * @param {import("../lockd").RequestOptions | ((lock: Lock) => T)} optionsOrCallback
+   * @param {(lock: Lock) => T} [lastArgument]
+   * @returns {Promise<Awaited<T>>}
+   */
+  async request(names, optionsOrCallback, lastArgument) {
+    const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
+    checkOptions(options, REQUEST_OPTIONS);
+    const session = this[SESSION];
+    return await session.run(options.signal, async (signal) => {
+      let grant;
+      try {
+        grant = await session.acquire(names, options, signal);
+      } catch (error) {
+        if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
+          // The declarations require a callback that accepts null in this case.
+          return await /** @type {(lock: Lock | null) => T} */ (callback)(null);
+        }
+        throw error;
+      }
+      return await session.hold(grant, (lock) => {
+        // Either may have aborted since the grant arrived.
+        signal.throwIfAborted();
+        lock.signal.throwIfAborted();
+        return callback(lock);
+      });
+    });
+  }
+
+  /**
+   * @param {string} name
+   * @param {{signal?: AbortSignal}} [options]
+   * @returns {Promise<import("../lockd").LockState>}
+   */
+  async state(name, options = {}) {
+    checkOptions(options, STATE_OPTIONS);
+    const session = this[SESSION];
+    return session.run(options.signal, (signal) => readState(session.transport, name, signal));
+  }
+
+  /**
+   * @param {string} name
+   * @param {import("../lockd").LeadOptions | ((lock: Lock) => unknown)} optionsOrCallback
+   * @param {(lock: Lock) => unknown} [lastArgument]
+   * @returns {Promise<void>}
+   */
+  async lead(name, optionsOrCallback, lastArgument) {
+    const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
+    checkOptions(options, LEAD_OPTIONS);
+    const session = this[SESSION];
+    return session.run(options.signal, (signal) => lead(session, name, options.metadata, callback, signal));
+  }
+
+  /** @returns {Promise<void>} */
+  close() {
+    return this[SESSION].close();
+  }
+}
+
+/**
+ * @template {object} Options
+ * @template T
+ * @param {Options | ((lock: Lock) => T) | undefined} second
+ * @param {((lock: Lock) => T) | undefined} third
+ * @returns {[Partial<Options>, (lock: Lock) => T]}
+ */
+function splitArguments(second, third) {
+  if (typeof second === "function" && third === undefined) {
+    return [{}, second];
+  }
+  if (typeof second === "function" || typeof third !== "function") {
+    throw new TypeError("the last argument must be the callback, which runs while the lock is held");
+  }
+  return [second === undefined ? {} : second, third];
+}
+
+module.exports = { Client };

@@ -1,0 +1,55 @@
+"use strict";
+
+class LockdError extends Error {
+  /**
+   * @param {string} message
+   * @param {{code?: string, status?: number, cause?: unknown}} [details]
+   */
+  constructor(message, details = {}) {
+    const { code = "", status = 0, cause } = details;
+    super(message, cause === undefined ? undefined : { cause });
+    this.name = "LockdError";
+    this.code = code;
+    this.status = status;
+  }
+}
+
+class LockHeldError extends LockdError {
+  /**
+   * @param {string} message
+   * @param {import("../lockd").Holder[]} [holders]
+   */
+  constructor(message, holders = []) {
+    super(message, { code: "lock_held", status: 409 });
+    this.name = "LockHeldError";
+    this.holders = holders;
+  }
+}
+
+class LockLostError extends LockdError {
+  /**
+   * @param {string} message
+   * @param {unknown} [cause]
+   */
+  constructor(message, cause) {
+    super(message, { code: "lock_lost", cause });
+    this.name = "LockLostError";
+  }
+}
+
+class ClientClosedError extends LockdError {
+  constructor() {
+    super("the client is closed", { code: "client_closed" });
+    this.name = "ClientClosedError";
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @returns {string}
+ */
+function messageOf(error) {
+  return error instanceof Error ? error.message : String(error);
+}
+
+module.exports = { LockdError, LockHeldError, LockLostError, ClientClosedError, messageOf };

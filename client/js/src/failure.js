@@ -1,0 +1,113 @@
+"use strict";
+
+const { LockdError, LockHeldError } = require("./errors");
+const { describeNode } = require("./nodes");
+
+/** @typedef {import("./nodes").Node} Node */
+
+/**
+ * The body of an error response. For other failures it has only a detail.
+ * @typedef {object} Problem
+ * @property {string} [code]
+ * @property {string} [detail]
+ * @property {number} [retry_after_ms]
+ * @property {string} [quota]
+ * @property {import("../lockd").Holder[]} [holders]
+ * @property {number} [holders_count]
+ * @property {number} [closed_for_ms]
+ */
+
+/** Why one request to one node did not succeed. */
+class Failure {
+  /**
+   * @param {Node} node
+   * @param {number} status 0 if there was no response
+   * @param {Problem} problem
+   * @param {boolean} [wasSent] false if there was no connection
+   */
+  constructor(node, status, problem, wasSent = true) {
+    this.node = node;
+    this.status = status;
+    this.problem = problem;
+    this.wasSent = wasSent;
+    this.code = problem.code || "";
+    this.detail = problem.detail || this.code;
+    this.retryAfterMs = problem.retry_after_ms || 0;
+  }
+
+  /** Whether the same request may succeed later or at another node. */
+  get isRetryable() {
+    const { status, code, problem } = this;
+    const isFromProxy = code === "" && (status === 408 || status === 429);
+    const isNodeQuota = problem.quota === "caller_rate" || problem.quota === "caller_waits";
+    return status === 0 || isFromProxy || isNodeQuota || (status >= 500 && status !== 501);
+  }
+
+  /** Whether the request may have had an effect. */
+  get mayBeDone() {
+    return this.wasSent && this.isRetryable && this.code !== "unavailable";
+  }
+
+  /** Whether the response says that the grant or its lease has ended. */
+  get isEnded() {
+    return this.code === "lease_not_found" || this.code === "not_holder";
+  }
+
+  /**
+   * @param {string} action such as "lock jobs/nightly"
+   * @returns {LockdError}
+   */
+  toError(action) {
+    if (this.code === "lock_held") {
+      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, this.problem.holders);
+    }
+    const where = this.code === "" ? `${describeNode(this.node)}: ` : "";
+    return new LockdError(`${action}: ${where}${this.detail}`, { code: this.code, status: this.status });
+  }
+}
+
+/**
+ * @param {Problem} problem
+ * @returns {string}
+ */
+function describeHolders({ holders = [], holders_count: count = holders.length, closed_for_ms: closedForMs }) {
+  if (holders.length === 0) {
+    return closedForMs ? `closed by a lock-delay for ${closedForMs} ms` : "others came first";
+  }
+  return `held by ${JSON.stringify(holders[0].owner || holders[0].lease_id)}${count > 1 ? ` and ${count - 1} more` : ""}`;
+}
+
+/**
+ * The latest failure of each node. The last one alone can mislead: a node that is down would hide that the only other
+ * node has an unknown certificate.
+ */
+class FailureLog {
+  constructor() {
+    /** @type {Map<Node, Failure>} */
+    this.latest = new Map();
+    this.mayBeDone = false;
+  }
+
+  /** @param {Failure} failure */
+  add(failure) {
+    this.latest.set(failure.node, failure);
+    this.mayBeDone = this.mayBeDone || failure.mayBeDone;
+  }
+
+  /** @returns {string} "" if there was no failure, or else text that continues a message */
+  explain() {
+    const texts = [...this.latest.values()].map((failure) => `${describeNode(failure.node)}: ${failure.detail}`);
+    return texts.length === 0 ? "" : `: ${texts.join("; ")}`;
+  }
+
+  /**
+   * @param {string} action
+   * @returns {LockdError}
+   */
+  toError(action) {
+    const code = this.mayBeDone ? "outcome_unknown" : "unavailable";
+    return new LockdError(`${action}: no node has served the request${this.explain()}`, { code });
+  }
+}
+
+module.exports = { Failure, FailureLog };

@@ -1,0 +1,158 @@
+"use strict";
+
+const { now } = require("./clock");
+const { LockLostError } = require("./errors");
+const { FailureLog } = require("./failure");
+
+/** @typedef {import("./options").LockName} LockName */
+/** @typedef {{waited_ms?: number, expires_in_ms?: number}} Validity */
+/** @typedef {LockName & {token: number}} GrantedLock */
+
+/**
+ * What one call asks for.
+ * @typedef {object} Want
+ * @property {string[]} names as the caller wrote them
+ * @property {LockName[]} locks
+ * @property {import("../lockd").Mode} mode
+ * @property {number} [limit]
+ * @property {number} [permits]
+ * @property {Record<string, string>} [metadata]
+ * @property {string} owner
+ * @property {number} ttlMs
+ * @property {number} waitMs
+ */
+
+/** The locks of one call, with their one-shot lease and their deadline. */
+class Grant {
+  /**
+   * @param {Want} want
+   * @param {string} lease the secret
+   * @param {GrantedLock[]} locks in the order of the request
+   */
+  constructor(want, lease, locks) {
+    this.want = want;
+    this.lease = lease;
+    this.locks = locks;
+    /** When others may get the locks. */
+    this.deadline = -Infinity;
+    this.renewAt = 0;
+    /** Whether the last keepalive response had an error for this lease. */
+    this.isFailing = false;
+    /** Since the last renewal. */
+    this.failures = new FailureLog();
+    /** @type {LockLostError | null} */
+    this.lost = null;
+    /** Whether there is nothing left to release. */
+    this.isLeaseGone = false;
+    /** Whether the callback has settled. From then on, the deadline no longer matters. */
+    this.isFinished = false;
+    this.work = new AbortController();
+  }
+
+  /**
+   * Returns null unless the response grants exactly the wanted locks.
+   * @param {Want} want
+   * @param {import("./transport").Outcome} outcome of an acquire
+   * @returns {Grant | null}
+   */
+  static from(want, { body, sentAt }) {
+    const { lease, grants } = body;
+    if (typeof lease !== "string" || !Array.isArray(grants)) {
+      return null;
+    }
+    const locks = want.locks.map(({ namespace, lock }) => {
+      const granted = grants.find((entry) => entry && entry.namespace === namespace && entry.lock === lock);
+      return { namespace, lock, token: granted && granted.token };
+    });
+    if (!locks.every(({ token }) => Number.isSafeInteger(token))) {
+      return null;
+    }
+    const grant = new Grant(want, lease, locks);
+    grant.extend(sentAt, body);
+    return grant;
+  }
+
+  /**
+   * Applies a grant or a renewal. An earlier promise holds in any case.
+   * @param {number} sentAt
+   * @param {Validity} validity
+   */
+  extend(sentAt, validity) {
+    const { ttlMs } = this.want;
+    const promisedMs = (Number(validity.waited_ms) || 0) + (Number(validity.expires_in_ms) || 0);
+    this.deadline = Math.max(this.deadline, sentAt + promisedMs * 0.98 - 100);
+    // A third of the TTL after the lease was renewed, or soon if the response was late or promised little.
+    this.renewAt = Math.max(sentAt + Math.min(promisedMs, ttlMs) - (ttlMs * 2) / 3, now() + ttlMs / 10);
+  }
+
+  /**
+   * Reports whether the locks are still held. If their deadline has passed, it loses them.
+   * @param {number} time
+   * @returns {boolean}
+   */
+  check(time) {
+    if (this.lost || this.isFinished) {
+      return false;
+    }
+    if (time >= this.deadline) {
+      const why = this.failures.explain() || ": the event loop was blocked, the process was paused, or a node hangs";
+      this.lose(`it was not renewed in time${why}`, true);
+    }
+    return !this.lost;
+  }
+
+  /**
+   * @param {string} reason
+   * @param {boolean} isLeaseGone
+   */
+  lose(reason, isLeaseGone) {
+    this.lost = this.lost || new LockLostError(`lost ${this.want.names.join(", ")}: ${reason}`);
+    this.isLeaseGone = isLeaseGone;
+    this.work.abort(this.lost);
+  }
+
+  /** Records that the callback has settled, and stops any work that it has left behind. */
+  finish() {
+    this.check(now());
+    this.isFinished = true;
+    this.work.abort();
+  }
+
+  /**
+   * Returns what the callback sees, which does not include the lease's secret.
+   * @returns {import("../lockd").Lock}
+   */
+  toLock() {
+    const names = Object.freeze([...this.want.names]);
+    const tokens = Object.freeze(this.locks.map(({ token }) => token));
+    const signal = checkBeforeReads(this.work.signal, () => this.check(now()));
+    return Object.freeze({ name: names[0], names, mode: this.want.mode, token: tokens[0], tokens, signal });
+  }
+}
+
+/**
+ * Makes a signal call `check` before it reports its state. No timer fires while the event loop is blocked, and timers
+ * are late after the machine has slept, so a plain signal would report a lock as held after its deadline.
+ * @param {AbortSignal} signal
+ * @param {() => void} check
+ * @returns {AbortSignal} the same signal, which Node's own APIs accept
+ */
+function checkBeforeReads(signal, check) {
+  for (const property of ["aborted", "reason"]) {
+    Object.defineProperty(signal, property, {
+      get() {
+        check();
+        return Reflect.get(AbortSignal.prototype, property, signal);
+      },
+    });
+  }
+  return Object.defineProperty(signal, "throwIfAborted", {
+    value() {
+      if (signal.aborted) {
+        throw signal.reason;
+      }
+    },
+  });
+}
+
+module.exports = { Grant };

@@ -1,0 +1,123 @@
+"use strict";
+
+const net = require("node:net");
+const { now } = require("./clock");
+
+/** @typedef {import("./addresses").Address} Address */
+
+/**
+ * One IP address of a configured address.
+ * @typedef {object} Node
+ * @property {Address} address
+ * @property {string} ip "" until the name has been resolved
+ */
+
+const MIN_RESOLVE_INTERVAL_MS = 1000;
+
+/** Chooses the node for each request. It stays with a node until that fails. */
+class NodeList {
+  /**
+   * @param {Address[]} addresses
+   * @param {import("../lockd").Lookup} lookup
+   */
+  constructor(addresses, lookup) {
+    this.lookup = lookup;
+    /** @type {Node[]} The first one is the current node. */
+    this.order = addresses.map((address) => ({ address, ip: net.isIP(address.hostname) ? address.hostname : "" }));
+    /** @type {Map<Address, Promise<Error | null>>} */
+    this.openLookups = new Map();
+    /** @type {Map<Address, number>} */
+    this.resolvedAt = new Map();
+  }
+
+  get size() {
+    return this.order.length;
+  }
+
+  /**
+   * Returns the first of the nodes that occur least often in `busy`.
+   * @param {Node[]} [busy] the nodes of open requests for the same thing, which may hang
+   * @returns {Node}
+   */
+  choose(busy = []) {
+    const loads = this.order.map((node) => busy.filter((other) => other === node).length);
+    return this.order[loads.indexOf(Math.min(...loads))];
+  }
+
+  /**
+   * @param {Node} node
+   * @returns {Node}
+   */
+  after(node) {
+    return this.order[(this.order.indexOf(node) + 1) % this.size];
+  }
+
+  /**
+   * Makes a node the current one.
+   * @param {Node} node
+   */
+  prefer(node) {
+    const i = Math.max(this.order.indexOf(node), 0);
+    this.order = [...this.order.slice(i), ...this.order.slice(0, i)];
+  }
+
+  /**
+   * Moves on from a node, and resolves its name again in the background.
+   * @param {Node} node
+   */
+  noteFailure(node) {
+    // Of several requests that fail at one node, only the first moves on.
+    if (this.order[0] === node) {
+      this.prefer(this.after(node));
+    }
+    const resolvedAt = this.resolvedAt.get(node.address);
+    if (resolvedAt !== undefined && now() - resolvedAt >= MIN_RESOLVE_INTERVAL_MS) {
+      this.resolve(node.address); // if that fails, the last result stays
+    }
+  }
+
+  /**
+   * Updates the nodes of an address. Callers share one lookup, because a slow one occupies a thread of Node's pool.
+   * @param {Address} address
+   * @returns {Promise<Error | null>} never rejects
+   */
+  resolve(address) {
+    let result = this.openLookups.get(address);
+    if (!result) {
+      result = this.lookUp(address).then(() => null, (error) => error).finally(() => this.openLookups.delete(address));
+      this.openLookups.set(address, result);
+    }
+    return result;
+  }
+
+  /**
+   * @private
+   * @param {Address} address
+   */
+  async lookUp(address) {
+    /** @type {{address: string}[]} */
+    const found = await new Promise((resolve, reject) => {
+      this.lookup(address.hostname, { all: true }, (error, all) => (error ? reject(error) : resolve(all)));
+    });
+    const ips = [...new Set(found.map((entry) => entry.address))];
+    if (ips.length === 0) {
+      throw new Error(`${address.hostname} has no IP address`);
+    }
+    // Nodes keep their identity and their place, because open requests refer to them.
+    const known = this.order.filter((node) => node.address === address);
+    known[0].ip = known[0].ip || ips[0];
+    const added = ips.filter((ip) => !known.some((node) => node.ip === ip)).map((ip) => ({ address, ip }));
+    this.order = [...this.order.filter((node) => node.address !== address || ips.includes(node.ip)), ...added];
+    this.resolvedAt.set(address, now());
+  }
+}
+
+/**
+ * @param {Node} node
+ * @returns {string}
+ */
+function describeNode({ address, ip }) {
+  return ip === "" || ip === address.hostname ? address.label : `${address.label} (${ip})`;
+}
+
+module.exports = { NodeList, describeNode };

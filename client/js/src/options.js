@@ -1,0 +1,125 @@
+"use strict";
+
+// Checks of what callers pass. A misspelt option is an error, because ignoring it could change who gets a lock.
+
+const { isObject } = require("./settings");
+
+/** @typedef {[isValid: (value: unknown) => boolean, expected: string]} Rule */
+
+/**
+ * @typedef {object} LockName
+ * @property {string} namespace
+ * @property {string} lock
+ */
+
+const DAY_MS = 24 * 60 * 60 * 1000;
+
+/** @type {(value: unknown) => boolean} */
+const isString = (value) => typeof value === "string";
+
+/** @type {Rule} */
+const text = [isString, "a string"];
+/** @type {Rule} */
+const count = [(value) => Number.isSafeInteger(value) && Number(value) > 0, "a positive integer"];
+/** @type {Rule} */
+const callable = [(value) => typeof value === "function", "a function"];
+/** @type {Rule} */
+const signal = [(value) => isObject(value) && typeof value.addEventListener === "function", "an AbortSignal"];
+/** @type {Rule} */
+const metadata = [(value) => isObject(value) && Object.values(value).every(isString), "an object of strings"];
+
+/** @type {Record<keyof import("../lockd").ClientOptions, Rule>} */
+const CLIENT_OPTIONS = {
+  addrs: [(value) => [value].flat().every(isString), "a string or an array of strings"],
+  owner: text,
+  ttlMs: [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`],
+  token: text,
+  tokenFile: text,
+  caFile: text,
+  certFile: text,
+  keyFile: text,
+  tls: [
+    (value) => isObject(value) && Object.keys(value).every((key) => ["ca", "cert", "key"].includes(key)),
+    "an object with ca, cert or key",
+  ],
+  lookup: callable,
+  onWarning: callable,
+};
+
+/** @type {Record<keyof import("../lockd").RequestOptions, Rule>} */
+const REQUEST_OPTIONS = {
+  signal,
+  mode: [(value) => value === "exclusive" || value === "shared", '"exclusive" or "shared"'],
+  ifAvailable: [(value) => typeof value === "boolean", "true or false"],
+  waitMs: [(value) => typeof value === "number" && value >= 0, "0 or more milliseconds"],
+  limit: count,
+  permits: count,
+  metadata,
+};
+
+/** @type {Record<keyof import("../lockd").LeadOptions, Rule>} */
+const LEAD_OPTIONS = { signal, metadata };
+
+const STATE_OPTIONS = { signal };
+
+/**
+ * Throws a TypeError, which shows no value, unless all options are known and valid.
+ * @param {unknown} options
+ * @param {Record<string, Rule>} rules
+ */
+function checkOptions(options, rules) {
+  if (!isObject(options)) {
+    throw new TypeError("the options must be an object");
+  }
+  for (const [name, value] of Object.entries(options)) {
+    if (!Object.hasOwn(rules, name)) {
+      throw new TypeError(`there is no option ${name}; the options are ${Object.keys(rules).join(", ")}`);
+    }
+    const [isValid, expected] = rules[name];
+    if (value !== undefined && !isValid(value)) {
+      throw new TypeError(`the option ${name} must be ${expected}`);
+    }
+  }
+}
+
+/**
+ * Returns the mode of a request, after checking that its options fit together.
+ * @param {import("../lockd").RequestOptions} options
+ * @returns {import("../lockd").Mode}
+ */
+function modeOf({ mode, limit, permits, ifAvailable, waitMs }) {
+  if (ifAvailable && waitMs !== undefined) {
+    throw new TypeError("the options ifAvailable and waitMs exclude each other");
+  }
+  if (limit === undefined) {
+    if (permits !== undefined) {
+      throw new TypeError("the option permits needs the option limit");
+    }
+    return mode || "exclusive";
+  }
+  if (mode !== undefined) {
+    throw new TypeError("the options mode and limit exclude each other");
+  }
+  return "permit";
+}
+
+/**
+ * Splits a name at its first slash.
+ * @param {unknown} name
+ * @returns {LockName}
+ */
+function parseName(name) {
+  if (typeof name !== "string") {
+    throw new TypeError('the name of a lock must be a string, such as "jobs/nightly"');
+  }
+  const slash = name.indexOf("/");
+  const namespace = slash < 0 ? "default" : name.slice(0, slash);
+  const lock = name.slice(slash + 1);
+  // A node would read half a surrogate pair as U+FFFD, which is another name.
+  if (namespace === "" || ["", ".", ".."].includes(lock) || /\p{Surrogate}/u.test(name)) {
+    throw new TypeError(`${JSON.stringify(name)} does not name a lock: write "namespace/lock"`);
+  }
+  return { namespace, lock };
+}
+
+module.exports = { CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, STATE_OPTIONS, checkOptions, modeOf, parseName };

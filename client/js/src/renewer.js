@@ -1,0 +1,227 @@
+"use strict";
+
+const { now } = require("./clock");
+const { Failure } = require("./failure");
+const { CALL_TIMEOUT_MS, pauseAfter } = require("./retry");
+const { isObject } = require("./settings");
+
+/** @typedef {import("./grant").Grant} Grant */
+/** @typedef {import("./nodes").Node} Node */
+
+/**
+ * The response to a keepalive, for one lease.
+ * @typedef {import("./grant").Validity & {code?: string, lease?: string, lost?: {reason?: string}[]}} Result
+ */
+
+// Timers stand still while the machine sleeps, and leases do not.
+const CLOCK_CHECK_INTERVAL_MS = 1000;
+const MAX_BATCH = 1000;
+
+/** Renews some of the grants, with its own requests, pauses and node. */
+class Lane {
+  constructor() {
+    /** @type {AbortController | null} Of the open request. */
+    this.request = null;
+    this.failuresInRow = 0;
+    this.retryAt = 0;
+    /** @type {Node | null} Null stands for the client's current node. */
+    this.node = null;
+  }
+}
+
+/**
+ * Renews the grants of a client in batches, and loses those that it cannot keep. Its timer runs, and keeps the process
+ * alive, only while there are grants.
+ */
+class Renewer {
+  /**
+   * @param {import("./transport").Transport} transport
+   * @param {number} ttlMs
+   */
+  constructor(transport, ttlMs) {
+    this.transport = transport;
+    this.ttlMs = ttlMs;
+    /** @type {Set<Grant>} */
+    this.grants = new Set();
+    // Leases with an error of their own have their own lane, so a group without a leader does not delay the others.
+    this.healthy = new Lane();
+    this.failing = new Lane();
+    /** @type {NodeJS.Timeout | undefined} */
+    this.timer = undefined;
+    this.stepAt = Infinity;
+  }
+
+  /** @param {Grant} grant */
+  add(grant) {
+    this.grants.add(grant);
+    this.stepBy(Math.min(grant.renewAt, grant.deadline));
+  }
+
+  /** @param {Grant} grant */
+  remove(grant) {
+    this.grants.delete(grant);
+    if (this.grants.size > 0) {
+      return;
+    }
+    clearTimeout(this.timer);
+    this.stepAt = Infinity;
+    for (const { request } of [this.healthy, this.failing]) {
+      if (request) {
+        request.abort();
+      }
+    }
+    this.healthy = new Lane();
+    this.failing = new Lane();
+  }
+
+  /**
+   * Makes sure that step runs no later than at a time.
+   * @private
+   * @param {number} time
+   */
+  stepBy(time) {
+    const current = now();
+    const at = Math.min(time, current + CLOCK_CHECK_INTERVAL_MS);
+    if (at < this.stepAt) {
+      clearTimeout(this.timer);
+      this.stepAt = at;
+      this.timer = setTimeout(() => this.step(), Math.max(at - current, 0));
+    }
+  }
+
+  /** @private */
+  step() {
+    clearTimeout(this.timer);
+    this.stepAt = Infinity;
+    const time = now();
+    let next = Infinity;
+    for (const grant of this.grants) {
+      if (grant.check(time)) {
+        next = Math.min(next, grant.deadline);
+      } else {
+        this.remove(grant);
+      }
+    }
+    if (this.grants.size > 0) {
+      this.stepBy(Math.min(next, this.stepLane(this.healthy, time), this.stepLane(this.failing, time)));
+    }
+  }
+
+  /**
+   * Starts the lane's keepalive if it is due.
+   * @private
+   * @param {Lane} lane
+   * @param {number} time
+   * @returns {number} when it needs the next step
+   */
+  stepLane(lane, time) {
+    const members = [...this.grants].filter((grant) => grant.isFailing === (lane === this.failing));
+    if (lane.request || members.length === 0) {
+      return Infinity;
+    }
+    members.sort((a, b) => a.renewAt - b.renewAt);
+    const dueAt = Math.max(members[0].renewAt, lane.retryAt);
+    if (dueAt > time) {
+      return dueAt;
+    }
+    this.renew(lane, members.slice(0, MAX_BATCH));
+    return Infinity;
+  }
+
+  /**
+   * @private
+   * @param {Lane} lane
+   * @param {Grant[]} batch
+   */
+  async renew(lane, batch) {
+    const { nodes } = this.transport;
+    const node = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
+    const request = { path: "/v1/leases/keepalive", body: { leases: batch.map((grant) => grant.lease) } };
+    const timeoutMs = Math.min(this.ttlMs / 6, CALL_TIMEOUT_MS);
+    lane.request = new AbortController();
+    const { signal } = lane.request;
+    const { sentAt, failure, body: { results } } = await this.transport.send(node, request, timeoutMs, signal);
+    if (signal.aborted) {
+      return;
+    }
+    lane.request = null;
+    if (Array.isArray(results) && results.length === batch.length && results.every(isObject)) {
+      const failed = batch.filter((grant, i) => !applyResult(grant, node, sentAt, results[i]));
+      this.planRetries(lane, node, failed.length, batch.length);
+    } else {
+      const cause = failure || new Failure(node, 200, { detail: "the response is not that of a keepalive" });
+      batch.forEach((grant) => grant.failures.add(cause));
+      this.backOff(lane, node, cause.retryAfterMs);
+    }
+    this.step();
+  }
+
+  /**
+   * Chooses the next node and time of the lanes, after a node has responded to the keepalive of one of them.
+   * @private
+   * @param {Lane} lane
+   * @param {Node} node
+   * @param {number} failed how many leases
+   * @param {number} total
+   */
+  planRetries(lane, node, failed, total) {
+    const { nodes } = this.transport;
+    if (failed === 0 || lane === this.healthy) {
+      lane.node = node;
+      lane.failuresInRow = 0;
+    }
+    if (failed === 0) {
+      return;
+    }
+    if (lane === this.healthy) {
+      this.failing.failuresInRow = 0; // these leases have failed only once
+      if (failed === total) { // the node may be cut off from the cluster
+        nodes.noteFailure(node);
+        lane.node = nodes.after(node);
+      }
+    }
+    this.backOff(this.failing, node, 0);
+  }
+
+  /**
+   * @private
+   * @param {Lane} lane
+   * @param {Node} failedNode
+   * @param {number} retryAfterMs
+   */
+  backOff(lane, failedNode, retryAfterMs) {
+    const { nodes } = this.transport;
+    lane.node = nodes.after(failedNode);
+    lane.failuresInRow++;
+    lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), this.ttlMs / 10);
+  }
+}
+
+/**
+ * @param {Grant} grant
+ * @param {Node} node
+ * @param {number} sentAt
+ * @param {Result} result
+ * @returns {boolean} false if the keepalive must be retried
+ */
+function applyResult(grant, node, sentAt, result) {
+  if (!grant.check(now())) {
+    return true; // a late response does not bring a lock back
+  }
+  grant.isFailing = false;
+  grant.lease = result.lease || grant.lease;
+  if (result.code === "lease_not_found") {
+    grant.lose("it was taken away, or its lease has expired", true);
+  } else if (result.code) {
+    grant.failures.add(new Failure(node, 200, { code: result.code }));
+    grant.isFailing = true;
+  } else if (result.lost && result.lost.length > 0) {
+    grant.lose(`it was taken away: ${result.lost[0].reason || "no reason was given"}`, false);
+  } else {
+    grant.failures.latest.clear();
+    grant.extend(sentAt, result);
+  }
+  return !grant.isFailing;
+}
+
+module.exports = { Renewer };

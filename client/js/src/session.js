@@ -1,0 +1,160 @@
+"use strict";
+
+const dns = require("node:dns");
+const os = require("node:os");
+const path = require("node:path");
+const { acquire } = require("./acquire");
+const { parseAddresses } = require("./addresses");
+const { tlsSource, tokenSource } = require("./credentials");
+const { ClientClosedError, LockdError, LockLostError } = require("./errors");
+const { NodeList } = require("./nodes");
+const { modeOf, parseName } = require("./options");
+const { release } = require("./release");
+const { Renewer } = require("./renewer");
+const { link } = require("./signals");
+const { Transport } = require("./transport");
+
+/** @typedef {import("../lockd").Lock} Lock */
+/** @typedef {import("./grant").Grant} Grant */
+
+const DEFAULT_TTL_MS = 30000;
+
+/** The state of one Client, from its construction to close(). */
+class Session {
+  /** @param {import("../lockd").ClientOptions} options */
+  constructor(options) {
+    const addresses = parseAddresses(options.addrs);
+    const onWarning = options.onWarning || ((warning) => process.emitWarning(warning));
+    /** @type {(warning: LockdError) => void} A handler that throws cannot disturb renewals or releases. */
+    this.warn = (warning) => queueMicrotask(() => onWarning(warning));
+    const warnOfFile = (/** @type {string} */ problem) => this.warn(new LockdError(problem));
+    this.owner = options.owner === undefined ? defaultOwner() : options.owner;
+    this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
+    this.transport = new Transport(
+      new NodeList(addresses, options.lookup || dns.lookup),
+      tokenSource(options, addresses, warnOfFile),
+      tlsSource(options, addresses, warnOfFile),
+    );
+    this.renewer = new Renewer(this.transport, this.ttlMs);
+    /** @type {Set<AbortController>} What close() aborts. */
+    this.controllers = new Set();
+    /** @type {Set<Promise<unknown>>} What close() waits for. They never reject. */
+    this.tasks = new Set();
+    /** @type {Promise<void> | null} */
+    this.closing = null;
+  }
+
+  /**
+   * Runs a call with a signal that aborts with the caller's, or on close().
+   * @template T
+   * @param {AbortSignal | undefined} callerSignal
+   * @param {(signal: AbortSignal) => Promise<T>} call
+   * @returns {Promise<T>}
+   */
+  async run(callerSignal, call) {
+    if (this.closing) {
+      throw new ClientClosedError();
+    }
+    const controller = new AbortController();
+    const unlink = link(callerSignal, controller);
+    this.controllers.add(controller);
+    try {
+      return await this.track(call(controller.signal));
+    } finally {
+      this.controllers.delete(controller);
+      unlink();
+    }
+  }
+
+  /**
+   * @private
+   * @template T
+   * @param {Promise<T>} task
+   * @returns {Promise<T>}
+   */
+  track(task) {
+    /** @type {Promise<unknown>} */
+    const settled = Promise.allSettled([task]).then(() => this.tasks.delete(settled));
+    this.tasks.add(settled);
+    return task;
+  }
+
+  /**
+   * @param {import("../lockd").Names} nameOrNames
+   * @param {import("../lockd").RequestOptions} options
+   * @param {AbortSignal} signal
+   * @returns {Promise<Grant>} for hold
+   */
+  acquire(nameOrNames, options, signal) {
+    const names = [nameOrNames].flat();
+    if (names.length === 0) {
+      throw new TypeError("no lock is named");
+    }
+    const { limit, permits, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
+    const { transport, warn, owner, ttlMs } = this;
+    const want = {
+      names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, ttlMs, waitMs,
+      metadata: metadata && { ...metadata }, // retries must have the same body
+    };
+    const addCleanup = (/** @type {Promise<LockdError | null>} */ cleanup) => {
+      this.track(cleanup.then((problem) => problem && warn(problem)));
+    };
+    return acquire({ transport, warn, addCleanup }, want, signal);
+  }
+
+  /**
+   * Renews a grant until the callback has settled, and then releases it.
+   * @template T
+   * @param {Grant} grant
+   * @param {(lock: Lock) => T} callback
+   * @returns {Promise<Awaited<T>>}
+   */
+  async hold(grant, callback) {
+    this.renewer.add(grant);
+    this.controllers.add(grant.work);
+    const call = async () => callback(grant.toLock());
+    const [result] = await Promise.allSettled([call()]);
+    grant.finish();
+    this.controllers.delete(grant.work);
+    this.renewer.remove(grant);
+    const problem = await release(this.transport, grant);
+    if (problem) {
+      this.warn(problem);
+    }
+    if (grant.lost) {
+      const hasOwnError = result.status === "rejected" && result.reason !== grant.lost;
+      throw hasOwnError ? new LockLostError(grant.lost.message, result.reason) : grant.lost;
+    }
+    if (result.status === "rejected") {
+      throw result.reason;
+    }
+    return result.value;
+  }
+
+  /** @returns {Promise<void>} */
+  close() {
+    if (!this.closing) {
+      // Set before any abort listener runs, because one may call the client.
+      this.closing = Promise.resolve().then(() => this.drain());
+      for (const controller of this.controllers) {
+        controller.abort(new ClientClosedError());
+      }
+    }
+    return this.closing;
+  }
+
+  /** @private */
+  async drain() {
+    while (this.tasks.size > 0) {
+      await Promise.all(this.tasks);
+    }
+    this.transport.close();
+  }
+}
+
+/** @returns {string} */
+function defaultOwner() {
+  return `${path.basename(process.argv[1] || "node")} on ${os.hostname()}`;
+}
+
+module.exports = { Session };
