@@ -3,8 +3,10 @@ package load
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -22,6 +24,7 @@ type connection struct {
 
 	conn         net.Conn // nil while not connected
 	addr         string
+	pathPrefix   string // of a node behind a proxy
 	commonHeader string // of all requests on conn
 	stopWatching func() bool
 	reader       *bufio.Reader
@@ -37,7 +40,8 @@ func (c *connection) roundTrip(ctx context.Context, addr, method, path string, b
 		}
 	}
 	c.buffer.Reset()
-	fmt.Fprintf(&c.buffer, "%s %s HTTP/1.1\r\n%sContent-Length: %d\r\n\r\n%s", method, path, c.commonHeader, len(body), body)
+	fmt.Fprintf(&c.buffer, "%s %s%s HTTP/1.1\r\n%sContent-Length: %d\r\n\r\n%s",
+		method, c.pathPrefix, path, c.commonHeader, len(body), body)
 	resp, err := c.exchange(timeout)
 	if err != nil || resp.Close {
 		c.close()
@@ -63,28 +67,34 @@ func (c *connection) exchange(timeout time.Duration) (*http.Response, error) {
 func (c *connection) connect(ctx context.Context, addr string) error {
 	c.close()
 	dialer := &net.Dialer{Timeout: requestTimeout}
-	dial, scheme := dialer.DialContext, "http://"
-	host, isEncrypted := strings.CutPrefix(addr, "https://")
+	dial, scheme, port := dialer.DialContext, "http://", "80"
+	rest, isEncrypted := strings.CutPrefix(addr, "https://")
 	if isEncrypted {
 		config, err := c.credentials.TLSConfig()
 		if err != nil {
 			return err
 		}
-		dial, scheme = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext, "https://"
+		dial, scheme, port = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext, "https://", "443"
 	}
-	example, err := http.NewRequest(http.MethodPost, scheme+host, nil)
-	if err == nil {
-		err = newRESTClient(c.credentials).Authorize(example)
-	}
+	example, err := http.NewRequest(http.MethodPost, scheme+rest, nil)
 	if err != nil {
+		return errors.New("an address is malformed") // err would show its password
+	}
+	u := example.URL
+	if u.User != nil {
+		password, _ := u.User.Password()
+		example.SetBasicAuth(u.User.Username(), password)
+	}
+	if err := newRESTClient(c.credentials).Authorize(example); err != nil {
 		return err
 	}
-	conn, err := dial(ctx, "tcp", host)
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port)))
 	if err != nil {
 		return err
 	}
 	c.conn, c.addr, c.reader = conn, addr, bufio.NewReader(conn)
-	c.commonHeader = "Host: " + host + "\r\nContent-Type: application/json\r\n"
+	c.pathPrefix = u.EscapedPath()
+	c.commonHeader = "Host: " + u.Host + "\r\nContent-Type: application/json\r\n"
 	if token := example.Header.Get("Authorization"); token != "" {
 		c.commonHeader += "Authorization: " + token + "\r\n"
 	}

@@ -41,6 +41,21 @@ func TestConnectionIsKept(t *testing.T) {
 	}
 }
 
+func TestConnectionThroughAProxy(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, password, _ := r.BasicAuth()
+		io.WriteString(w, r.URL.Path+" "+password)
+	}))
+	defer server.Close()
+	var c connection
+	defer c.close()
+	addr := "u:pw@" + server.Listener.Addr().String() + "/lockd"
+	_, body, err := c.roundTrip(t.Context(), addr, http.MethodGet, "/v1", nil, time.Minute)
+	if err != nil || string(body) != "/lockd/v1 pw" {
+		t.Errorf("%q, %v", body, err)
+	}
+}
+
 func TestConnectionEndsWithItsContext(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
