@@ -31,6 +31,7 @@ func TestEmbeddedFiles(t *testing.T) {
 	}{
 		{"/openapi.yaml", "application/yaml", api.OpenAPI},
 		{"/clients/lockd.py", "text/x-python; charset=utf-8", python.Client},
+		{"/clients/lockd_asyncio.py", "text/x-python; charset=utf-8", python.AsyncioClient},
 	} {
 		a := n.ask("GET", test.path, "")
 		if a.status != http.StatusOK || a.header.Get("Content-Type") != test.contentType || !bytes.Equal([]byte(a.text), test.content) {

@@ -246,6 +246,7 @@ var examples = map[string]example{
 	"GET /metrics":                               {"/metrics", "", nil},
 	"GET /openapi.yaml":                          {"/openapi.yaml", "", nil},
 	"GET /clients/lockd.py":                      {"/clients/lockd.py", "", nil},
+	"GET /clients/lockd_asyncio.py":              {"/clients/lockd_asyncio.py", "", nil},
 	"GET /ui/{page}":                             {"/ui/", "", reads},
 	"GET /ui/locks/{namespace}/{lock}":           {"/ui/locks/jobs/nightly", "", reads},
 	"POST /ui/locks/{namespace}/{lock}":          {"/ui/locks/jobs/nightly", "token=42&reason=stuck", reads},
