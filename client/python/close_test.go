@@ -28,3 +28,90 @@ wait()
 	p.want("lock cancel/a: the wait was cancelled", "True", "lock cancel/a: the wait was cancelled")
 	p.wantEnd()
 }
+
+func TestClose(t *testing.T) {
+	t.Parallel()
+	startNode(t).runScripts(t, statePrelude, []script{
+		{"it releases, and later calls fail", `
+told = threading.Event()
+with lockd.Client() as c:
+    l, unheld = c.lock("close/a", "other/b", on_lost=lambda l: told.set()), c.lock("close/c")
+    unheld.release()
+c.close()
+say(held("close/a"), held("other/b"), l.lost, told.wait(), attempt(l.release))
+calls = [lambda: c.lock("a"), lambda: c.state("a"), lambda: c.lead("a", say), c.mutex("a").__enter__, unheld.__enter__]
+say({attempt(call) for call in calls})
+`, []string{"False False True True LockLost", "{'ClientClosed'}"}},
+		{"it cancels waits and candidates, and leaves nothing behind", `
+holder, results = observer.lock("close/wait"), []
+calls = [lambda: client.lock("close/wait"), lambda: client.lead("close/wait", say)]
+threads = [start(lambda call=call: results.append(str(attempt(call)))) for call in calls]
+queued("close/wait", 2)
+closer = start(client.close)
+for thread in threads:
+    thread.join()
+holder.release()  # the waiters still have their places
+closer.join()
+say(sorted(results), held("close/wait"))
+`, []string{"['ClientClosed', 'None'] False"}},
+		{"a leader keeps the lock until its work has stopped", `
+leads = threading.Event()
+def fn(lock):
+    leads.set()
+    lock.wait_lost()
+    closer.join(0.2)
+    say("stopping", held("close/lead"), closer.is_alive())
+closer = threading.Thread(target=client.close)
+leader = start(lambda: client.lead("close/lead", fn))
+leads.wait()
+closer.start()
+closer.join()
+say("closed", held("close/lead"))
+`, []string{"stopping True True", "closed False"}},
+		{"a signal handler ends the wait that it interrupts", `
+import signal
+signal.signal(signal.SIGUSR1, lambda *args: client.close())
+with observer.lock("close/signal"):
+    main = threading.get_ident()
+    start(lambda: (queued("close/signal"), signal.pthread_kill(main, signal.SIGUSR1)))
+    say(attempt(lambda: client.lock("close/signal")))
+`, []string{"ClientClosed"}},
+	})
+}
+
+func TestExit(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	for _, tt := range []struct {
+		name, source string
+		wantHeld     bool
+	}{
+		{"normal", ``, false},
+		{"after-thread", `
+def work():
+    threading.main_thread().join()
+    if l.lost or not client.state(name)["held"]:
+        os._exit(1)
+threading.Thread(target=work).start()
+`, false},
+		{"daemon-thread", `threading.Thread(target=threading.Event().wait, daemon=True).start()`, true},
+		{"child", `
+if os.fork() == 0:
+    raise SystemExit
+os.wait()
+os._exit(0)
+`, true},
+		{"child-without-hooks", `os.getpid = lambda: 0`, true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			setup := "client, name = lockd.Client(ttl=3600), 'exit/" + tt.name + "'\n"
+			n.start(t, setup+"l = client.lock(name)\n"+tt.source).wantEnd()
+			for state, err := range n.Client().Watch(t.Context(), "exit/"+tt.name) {
+				if err != nil || state.Held != tt.wantHeld {
+					t.Errorf("held is %t, want %t; error: %v", state.Held, tt.wantHeld, err)
+				}
+				break
+			}
+		})
+	}
+}

@@ -13,16 +13,30 @@ client can get it.
 
 A machine can stand still between check() and a write. So the resource behind the lock should
 refuse a write whose token is smaller than the greatest one that it has seen.
+
+Renewals run in Python threads, which need the GIL. A C call that holds the GIL for two thirds of
+the TTL can therefore lose the lock, and neither check() nor on_lost can run before it returns.
+Choose a ttl well above the longest such call, or make the call in another process.
+
+A normal exit releases the locks that are still held, unless a daemon thread of the program is
+still running and might be working under them. Then they expire after their TTL.
 """
 
+import atexit
+import base64
+import codecs
 import contextlib
+import functools
 import http.client
+import inspect
+import ipaddress
 import json
 import logging
 import math
 import os
 import queue
 import random
+import re
 import socket
 import sys
 import threading
@@ -30,9 +44,9 @@ import time
 import urllib.parse
 import uuid
 import weakref
-from typing import Iterator
+from typing import Any, Callable, Iterator, NamedTuple
 
-__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost"]
+__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex"]
 __version__ = "0.3.0.dev0"
 
 # Times are in seconds.
@@ -45,6 +59,13 @@ _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take
 _RELEASE_TIMEOUT = 10
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_KEEPALIVE_LEASES = 1000
+_EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
+_DNS_MAX_AGE = 30  # after which a name is resolved again, even if its nodes work
+_DNS_RETRY_INTERVAL = 1  # the same after a failure
+_DNS_PATIENCE = 0.1  # how long a request waits for the resolver if it has an earlier result
+
+# A proxy that decodes paths may change a name with one of these, even into the name of another lock.
+_UNSAFE_IN_PATH = re.compile(r"[/\\%?#;+\s]")
 
 
 class LockdError(Exception):
@@ -60,6 +81,9 @@ class LockdError(Exception):
         self.code = problem.get("code", "")
         self.detail = problem.get("detail", text)
         self.holders = problem.get("holders", [])
+        self._status = status
+        self._retry_after = problem.get("retry_after_ms", 0) / 1000
+        self._node = None  # at which the request failed
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
             status >= 500 and status != 501
@@ -94,33 +118,31 @@ class Client:
     addrs        are the addresses of some or all nodes, in a list or with commas between them, such
                  as "10.0.0.1:8080,10.0.0.2:8080" or "https://lockd.example.com". They are asked in
                  turn when one does not answer. The default is the environment variable LOCKD_ADDR,
-                 or else 127.0.0.1:8080.
+                 or else 127.0.0.1:8080. Each IP address of a DNS name counts as a node. For a proxy,
+                 an address may have a path and a password: "https://user:password@example.com/lockd".
     owner        tells others who holds the locks. The default names the program and the host.
     ttl          is for how many seconds a lock stays closed to others after its holder has crashed.
     ssl_context  is for addresses with https. The default trusts the authority in the file LOCKD_CACERT,
                  or else those of the system, and shows LOCKD_CLIENT_CERT with its LOCKD_CLIENT_KEY.
 
     The access token in LOCKD_TOKEN, or in the file LOCKD_TOKEN_FILE, is sent with each request, but
-    without https only to this machine. The file may change at any time.
+    without https only to this machine. The file may change at any time, and so may the certificates.
+    A malformed address or token raises LockdError.
 
     After a fork, the locks stay with the parent process. The child can use the client for others.
     """
 
     def __init__(self, addrs=None, owner=None, ttl=30, ssl_context=None):
+        source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
-        if isinstance(addrs, str):
-            addrs = addrs.split(",")
-        addrs = [addr.strip().rstrip("/") for addr in addrs if addr.strip()] or ["127.0.0.1:8080"]
-        urls = (addr if "://" in addr else "http://" + addr for addr in addrs)
-        self._nodes = list(dict.fromkeys(urls))  # the first is asked next
+        self._nodes = [_Node(address) for address in _parse_addresses(addrs, source)]  # the first is asked next
         program = os.path.basename(sys.argv[0]) or "python"
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
-        self._ssl_context = ssl_context or _create_ssl_context()
-        self._token_file = os.environ.get("LOCKD_TOKEN_FILE")
-        token = os.environ.get("LOCKD_TOKEN", "")  # under "lockd run", this may be the fencing token
-        self._token = token if token.startswith("lockd_") and not self._token_file else ""
+        self._tls = _TLSFiles(ssl_context)
+        self._token_file = _path_from_environment("LOCKD_TOKEN_FILE")
+        self._token = "" if self._token_file else _token_from_environment()
         self._is_closed = False
         self._reset()
         _clients.add(self)
@@ -140,13 +162,15 @@ class Client:
         self._healthy_lane, self._failing_lane = _Lane(), _Lane()
         self._waits = {}  # by _Cancellation: the thread that is acquiring
         self._cleanups = weakref.WeakSet()  # threads that release late grants
+        self._lookups = {}  # by _Address: the latest _Lookup of its name
+        self._pid = os.getpid()
 
     def _read_token(self):
         """Return the access token. While its file is being replaced, the last one counts."""
         if self._token_file:
             try:
-                with open(self._token_file) as f:
-                    self._token = f.read().strip() or self._token
+                with open(self._token_file, "rb") as f:
+                    self._token = _parse_token(_decode(f.read()), "the file LOCKD_TOKEN_FILE") or self._token
             except OSError:
                 pass
             if not self._token:
@@ -170,6 +194,68 @@ class Client:
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         return self._lock(names, wait, shared, limit, permits, on_lost, _Cancellation())
+
+    def mutex(
+        self, *names: str, reentrant: bool = False, wait: "float | None" = None, shared: bool = False,
+        limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
+    ) -> "Mutex":
+        """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
+
+        reentrant lets a thread that holds the Mutex enter it again. The other arguments are those of lock.
+        """
+        if not names:
+            raise ValueError("a mutex needs the name of a lock")
+        description = ", ".join("/".join(_parse_name(name)) for name in names)
+        terms = {"wait": wait, "shared": shared, "limit": limit, "permits": permits, "on_lost": on_lost}
+        return Mutex(self, description, functools.partial(self.lock, *names, **terms), reentrant)
+
+    def state(self, name: str) -> "dict[str, Any]":
+        """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
+
+        It may be outdated when the call returns. LockdError is raised if no node responds for 10 seconds.
+        """
+        self._check_open()
+        namespace, lock = _parse_name(name)
+        paths = [_lock_path(namespace, lock)]
+        if _UNSAFE_IN_PATH.search(lock):
+            # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
+            paths.insert(0, _lock_path(namespace, "-") + "?lock=" + urllib.parse.quote(lock, safe=""))
+        for path in paths:
+            try:
+                state = self._call(path, None, _NO_ANSWER_TIMEOUT, stops_at_close=True)
+            except LockdError as e:
+                if path == paths[-1] or e._status not in (400, 403):
+                    e.args = ("state of %s/%s: %s" % (namespace, lock, e),)
+                    raise
+            else:
+                if (state.get("namespace"), state.get("lock")) == (namespace, lock):
+                    return state
+        raise LockdError("state of %s/%s: the response names another lock; check the proxy" % (namespace, lock))
+
+    def lead(
+        self, name: str, fn: "Callable[[Lock], object]", *, on_lost: "Callable[[Lock], object] | None" = None
+    ) -> None:
+        """Call fn with the Lock whenever this client is the leader, that is, while it holds the lock name.
+
+        fn must return soon after the lock is lost: see Lock.wait_lost. When it returns, the next candidate
+        leads, and this one joins the queue again. An exception from fn ends the call, unless the lock was
+        lost. lead returns when the client is closed.
+        """
+        _refuse_lazy_function(fn)
+        self._check_open()
+        while True:
+            try:
+                lock = self.lock(name, on_lost=on_lost)
+            except ClientClosed:
+                return
+            try:
+                with lock:
+                    _refuse_lazy_result(fn, fn(lock))
+            except Exception as e:
+                if not lock._grant._was_lost:
+                    raise
+                if not isinstance(e, (LockLost, ClientClosed)):
+                    logging.getLogger("lockd").warning("lead %s: error after the loss of the lock", name, exc_info=True)
 
     def close(self) -> None:
         """Cancel all waits, and release all locks. Later calls raise ClientClosed, except close.
@@ -241,8 +327,8 @@ class Client:
         mode = "shared" if shared else "exclusive" if limit is None else "permit"
         terms = {"mode": mode, "limit": limit, "permits": permits}
         body = {"ttl": _format_duration(self._ttl), "owner": self._owner}
-        if len(names) == 1:
-            path = "/v1/namespaces/%s/locks/%s/" % tuple(urllib.parse.quote(part, safe="") for part in names[0])
+        if len(names) == 1 and not _UNSAFE_IN_PATH.search(names[0][1]):
+            path = _lock_path(*names[0]) + "/"
             body.update(terms)
         else:
             path = "/v1/multilock/"
@@ -253,12 +339,14 @@ class Client:
     def _keep(self, lock):
         """Renew a lock until its end."""
         with self._changed:
-            self._check_open()
             if not self._has_thread:
                 # Without it, nobody would keep the lock: so the lock is added after that.
                 _Thread(target=self._keep_locks, daemon=True).start()
                 self._has_thread = True
             self._held.add(lock)
+            if self._is_closed:  # checked last, because a signal handler can call close between any two lines
+                self._held.discard(lock)
+                self._check_open()
             self._changed.notify_all()
 
     def _keep_locks(self):
@@ -305,7 +393,8 @@ class Client:
             error, results = LockdError("the answer to the keepalive names other leases"), []
         with self._changed:
             now, nodes = _clock(), self._nodes
-            next_node = nodes[(nodes.index(request.node) + 1) % len(nodes)]
+            position = nodes.index(request.node) if request.node in nodes else -1  # DNS may have dropped it
+            next_node = nodes[(position + 1) % len(nodes)]
             for lock in batch:
                 lock._renewal_error = error
             for lock, result in zip(batch, results):
@@ -323,19 +412,74 @@ class Client:
 
     def _avoid(self, node):
         """Ask another node next."""
-        if self._nodes[0] == node:
-            self._nodes = self._nodes[1:] + self._nodes[:1]
+        with self._changed:
+            if self._nodes[0] == node:
+                self._nodes = self._nodes[1:] + self._nodes[:1]
+            if node.address in self._lookups:
+                self._lookups[node.address].has_failed_node = True
+
+    def _locate(self, node: "_Node", timeout: float) -> "list[_Node]":
+        """Return the nodes of a node's DNS name, in the order in which to connect. Raise OSError if it has none."""
+        address = node.address
+        with self._changed:
+            lookup = self._lookups.get(address)
+            if not lookup or lookup.is_outdated():
+                lookup = self._lookups[address] = _Lookup(address)
+                is_started = _start_thread(self._resolve, lookup, _Thread)
+            else:
+                is_started = True
+            is_known = _Node(address) not in self._nodes
+        if not is_started:
+            if is_known:
+                lookup.finish("no thread could be started")
+            else:
+                self._resolve(lookup)
+        # Only the requests right after the start of a lookup wait for a slow resolver.
+        lookup.done.wait(max(lookup.started_at + _DNS_PATIENCE - _clock(), 0) if is_known else timeout)
+        nodes = [n for n in self._nodes if n.address == address and n.sockaddr]
+        if not nodes:
+            raise OSError("resolve %s: %s" % (address.host, lookup.error))
+        return sorted(nodes, key=lambda n: n != node)
+
+    def _resolve(self, lookup: "_Lookup") -> None:
+        """Replace the nodes of a DNS name. After a failure, the last result stays."""
+        address = lookup.address
+        try:
+            records = socket.getaddrinfo(address.host, address.port, 0, socket.SOCK_STREAM)
+        except (OSError, UnicodeError) as e:
+            lookup.finish(str(e))
+            return
+        found = [_Node(address, record[0], record[4]) for record in records]
+        with self._changed:
+            # Nodes that remain keep their order, so that the client stays with the one that works.
+            nodes = []
+            for node in self._nodes:
+                nodes += found if found and node.address == address and node not in found else [node]
+            self._nodes = list(dict.fromkeys(nodes + found))
+        lookup.finish("" if found else "the name has no address")
 
     def _release(self, path, lease, timeout):
         """Release all locks of a lease, and repeat that until a node has answered."""
-        end = _clock() + timeout
         key = uuid.uuid4().hex  # with it, a repeated request succeeds if the first one did
+        return self._call(path + "release", {"lease": lease}, timeout, key)
+
+    def _call(
+        self, path: str, body: "dict | None", timeout: float, key: str = "", stops_at_close: bool = False
+    ) -> dict:
+        """Send a request, which is a GET if it has no body, and retry until a node responds."""
+        end = _clock() + timeout
+        failures = {}
         while True:
+            if stops_at_close:
+                self._check_open()
             try:
-                return _Request(self, path + "release", {"lease": lease}, _CALL_TIMEOUT, key).send()
+                return _Request(self, path, body, _CALL_TIMEOUT, key).send()
             except LockdError as e:
-                if not e._is_retryable or _clock() >= end:
+                failures[e._node] = e
+                if not e._is_retryable:
                     raise
+                if _clock() >= end:
+                    raise _with_failures(e, failures)
                 time.sleep(0.1)
 
 
@@ -414,6 +558,15 @@ class Lock:
         self._local.grant = getattr(self._local, "grant", self._grant)  # a second call must not hit a later grant
         self._local.grant.release()
 
+    def wait_lost(self, timeout: "float | None" = None) -> bool:
+        """Wait until the lock is lost or released, for at most timeout seconds. Return whether it is."""
+        grant = self._grant
+        end = math.inf if timeout is None else _clock() + timeout
+        with self._client._changed:
+            while not grant.lost and _clock() < end:
+                self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
+            return grant.lost
+
     def _acquire(self, wait: "float | None", cancellation: "_Cancellation | None" = None) -> None:
         """Take the lock, and renew it from now on."""
         cancellation = cancellation or _Cancellation()
@@ -465,6 +618,167 @@ class Lock:
                 self._client._changed.notify_all()
 
 
+class Mutex:
+    """A reusable lock from Client.mutex, for with statements and as a decorator. Any thread may use it.
+
+    Each with statement, and each call of a decorated function, acquires a Lock of its own and releases it at
+    the end. Threads queue in the cluster like other clients, so they hold a shared lock or a semaphore together.
+    A thread that already holds the Mutex gets a RuntimeError, unless the Mutex is reentrant.
+    """
+
+    def __init__(self, client: Client, description: str, acquire: "Callable[[], Lock]", reentrant: bool) -> None:
+        self._client = client
+        self._description = description
+        self._acquire = acquire
+        self._is_reentrant = reentrant
+        self._entries = []  # one _Entry for each open block, guarded by client._changed
+
+    @property
+    def current(self) -> Lock:
+        """The Lock that the calling thread holds through this Mutex. RuntimeError is raised if there is none."""
+        entry = self._own_entry()
+        if not entry or entry.pid != os.getpid():
+            raise RuntimeError("lock %s: this thread does not hold the Mutex" % self._description)
+        return entry.lock
+
+    def __enter__(self) -> Lock:
+        outer, task = self._own_entry(), _current_task()
+        is_nested = outer is not None and outer.pid == os.getpid()  # a forked child holds nothing
+        if is_nested:
+            # Entering would put two tasks into the block, and waiting would block the task that has to leave it.
+            if outer.task is not task:
+                raise RuntimeError("lock %s: another task holds the Mutex; use lockd_asyncio" % self._description)
+            if not self._is_reentrant:
+                raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
+            lock = outer.lock
+            lock.check()
+        else:
+            lock = self._acquire().__enter__()
+        with self._client._changed:
+            self._entries.append(_Entry(lock, os.getpid(), threading.current_thread(), task))
+        return lock
+
+    def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
+        with self._client._changed:
+            entry = self._own_entry()
+            # A thread pool may resume a generator, and so leave its block, in another thread.
+            if not entry and len({e.lock for e in self._entries}) == 1:
+                entry = self._entries[-1]
+            if not entry:
+                raise RuntimeError("lock %s: this thread does not hold the Mutex" % self._description)
+            self._entries.remove(entry)
+            is_outermost = all(e.lock is not entry.lock for e in self._entries)
+        if is_outermost:
+            entry.lock.__exit__(exc_type, exc_value, traceback)
+        elif exc_type is None:
+            entry.lock.check()
+
+    def __call__(self, fn: Callable) -> Callable:
+        """Return a function that holds the lock during each call of fn.
+
+        TypeError is raised for generators and coroutines, whose code would run after the release.
+        """
+        _refuse_lazy_function(fn)
+
+        @functools.wraps(fn)
+        def locked(*args: object, **kwargs: object) -> object:
+            with self:
+                return _refuse_lazy_result(fn, fn(*args, **kwargs))
+
+        return locked
+
+    def _own_entry(self) -> "_Entry | None":
+        thread = threading.current_thread()
+        with self._client._changed:
+            return next((entry for entry in reversed(self._entries) if entry.thread is thread), None)
+
+
+class _Entry(NamedTuple):
+    """An open with block of a Mutex."""
+
+    lock: Lock
+    pid: int
+    thread: threading.Thread
+    task: object  # of asyncio, or None
+
+
+class _Address(NamedTuple):
+    """One of the configured addresses."""
+
+    scheme: str
+    netloc: str  # without user and password
+    host: str
+    port: int
+    path: str
+    authorization: str  # the header for user and password, or ""
+    is_name: bool  # the host is no IP address
+
+    def __repr__(self) -> str:
+        return "%s://%s%s" % (self.scheme, self.netloc, self.path)
+
+
+class _Node(NamedTuple):
+    """Where a request goes. A DNS name is one node until it is resolved, and then one for each IP address."""
+
+    address: _Address
+    family: int = 0
+    sockaddr: tuple = ()
+
+    def __repr__(self) -> str:
+        return "%r (%s)" % (self.address, self.sockaddr[0]) if self.sockaddr else repr(self.address)
+
+
+class _Lookup:
+    """One query for a DNS name. It runs in a thread of its own, because getaddrinfo has no timeout."""
+
+    def __init__(self, address: _Address) -> None:
+        self.address = address
+        self.started_at = _clock()
+        self.done = threading.Event()
+        self.error = "timed out"  # "" after a success
+        self.has_failed_node = False
+
+    def finish(self, error: str) -> None:
+        self.error = error
+        self.done.set()
+
+    def is_outdated(self) -> bool:
+        max_age = _DNS_RETRY_INTERVAL if self.error or self.has_failed_node else _DNS_MAX_AGE
+        return self.done.is_set() and _clock() >= self.started_at + max_age
+
+
+class _TLSFiles:
+    """The caller's SSL context, or else one that follows the files which the environment names."""
+
+    def __init__(self, context: object) -> None:
+        names = ("LOCKD_CACERT", "LOCKD_CLIENT_CERT", "LOCKD_CLIENT_KEY")
+        self.paths = [] if context else [_path_from_environment(name) for name in names]
+        versions = self.read_versions()
+        self.loaded = (versions, context or _create_ssl_context(*self.paths))  # one value, for other threads
+
+    def read_versions(self) -> list:
+        versions = []
+        for path in filter(None, self.paths):
+            try:
+                info = os.stat(path)
+                versions.append((info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns))
+            except OSError:
+                versions.append(None)  # loading reports it
+        return versions
+
+    def context(self) -> object:
+        """Return the context. While the files are being replaced and do not load, the last one counts."""
+        loaded_versions, context = self.loaded
+        versions = self.read_versions()
+        if versions != loaded_versions:
+            try:
+                context = _create_ssl_context(*self.paths)
+            except OSError as e:
+                logging.getLogger("lockd").warning("the earlier certificates stay in use: %s", e)
+            self.loaded = (versions, context)
+        return context
+
+
 class _Lane:
     """Renews some of a client's locks, with its own requests, pauses and node.
 
@@ -490,6 +804,7 @@ class _Grant:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._was_lost = False  # before it was released
         self._block_thread = None  # that has used it for a with statement
         self._lane = client._healthy_lane
         self._renewal_error = None  # of the last keepalive
@@ -529,6 +844,7 @@ class _Grant:
                 if not lost_reason:
                     raise LockdError("release %s: no node has confirmed it: %s" % (self._description, e)) from e
         if lost_reason:
+            self._was_lost = True
             raise LockLost("%s: %s" % (self._description, lost_reason))
 
     # The methods below are called with client._changed.
@@ -563,7 +879,7 @@ class _Grant:
             self._end_reason = reason
             if self._on_lost:
                 self._client._untold.append(self)
-                self._client._changed.notify_all()
+            self._client._changed.notify_all()
 
 
 class _Cancellation:
@@ -611,7 +927,10 @@ class _Acquisition:
         self.open_requests = []
         self.answers = cancellation.answers  # pairs of a request and its answer or LockdError
         self.last_error = None
-        self.may_be_queued = False  # a request may have had an effect
+        self.was_reached = False  # a node may have received a request
+        self.may_be_queued = False  # and did not refuse it as unavailable
+        self.node_failures = {}  # by _Node: its last error
+        self.closed_answers = 0  # in a row: see is_cluster_closed
 
     def run(self):
         """Return when the granted request was sent, and the grant."""
@@ -620,7 +939,8 @@ class _Acquisition:
         except BaseException as e:  # also KeyboardInterrupt
             for request in self.open_requests:
                 request.cancel()
-            if self.open_requests or self.may_be_queued and (e is not self.last_error or e._is_retryable):
+            is_refused = e is self.last_error and (not e._is_retryable or self.is_cluster_closed())
+            if self.open_requests or self.was_reached and not is_refused:
                 # The locks may be granted at this very moment. The process ends after this thread.
                 self.start_cleanup()
             if isinstance(e, LockdError):
@@ -646,7 +966,7 @@ class _Acquisition:
                 raise _Cancelled("the wait was cancelled")
             now = _clock()
             if now >= self.end + _NO_ANSWER_TIMEOUT:
-                raise refusal or self.last_error or LockdError("no node has answered in time")
+                raise refusal or self.describe_silence()
             if now >= send_at:
                 send_at = self.send_request(now)
             try:
@@ -658,7 +978,8 @@ class _Acquisition:
             now = _clock()
             if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
                 return request.sent_at, answer
-            self.may_be_queued = True
+            if request.has_connected:
+                self.count_answer(answer, now)
             self.open_requests.remove(request)
             if isinstance(answer, (dict, LockLost)):
                 # The locks were granted, and the lease has expired before the answer arrived. The
@@ -670,6 +991,10 @@ class _Acquisition:
                     refusal = answer
                 elif not answer._is_retryable:
                     raise answer
+                else:
+                    self.node_failures[request.node] = answer
+                    if self.is_cluster_closed():
+                        raise _with_failures(answer, self.node_failures)
             if refusal and now + self.request_wait / 50 >= self.end:  # clocks may differ by 2 %
                 raise refusal
             has_waited = now - request.sent_at > _CALL_TIMEOUT
@@ -678,6 +1003,22 @@ class _Acquisition:
             # It is no failure if a proxy ends each request after a while.
             failures = 0 if has_waited else min(failures + 1, 5)
             send_at = now + 0.05 * 2**failures * random.uniform(0.5, 1)
+
+    def count_answer(self, answer: "dict | LockdError", now: float) -> None:
+        self.was_reached = True
+        if not isinstance(answer, LockdError) or answer.code != "unavailable":
+            self.may_be_queued = True
+        is_closed = not self.may_be_queued and now + answer._retry_after > self.end + _NO_ANSWER_TIMEOUT
+        self.closed_answers = self.closed_answers + 1 if is_closed else 0
+
+    def is_cluster_closed(self) -> bool:
+        """Report whether the nodes ask for a retry only after the call would have given up, as after a restore."""
+        return not self.open_requests and self.closed_answers >= len(self.client._nodes)
+
+    def describe_silence(self) -> LockdError:
+        for request in self.open_requests:
+            self.node_failures.setdefault(request.node, LockdError("no response"))
+        return _with_failures(self.last_error or LockdError("no node has answered in time"), self.node_failures)
 
     def send_request(self, now):
         """Send the request to one more node. Return when to send it again."""
@@ -714,24 +1055,45 @@ class _Request:
         self.client = client
         self.node = node or min(client._nodes, key=busy_nodes.count)
         self.path = path
-        self.body = json.dumps(body)
+        self.body = None if body is None else json.dumps(body)
         self.timeout = timeout
         self.headers = {"Content-Type": "application/json", "Connection": "close"}
         if key:
             self.headers["Idempotency-Key"] = key
         self.is_cancelled = False
-        self.url = urllib.parse.urlsplit(self.node)
+        self.has_connected = False
+        self.url = self.node.address
         if self.url.scheme == "https":
-            self.connection = http.client.HTTPSConnection(self.url.netloc, context=client._ssl_context)
+            self.connection = http.client.HTTPSConnection(self.url.netloc, context=client._tls.context())
         else:
             self.connection = http.client.HTTPConnection(self.url.netloc)
+        if self.url.is_name:
+            # Only the socket is ours, so the Host header and the name that TLS checks stay those of the address.
+            self.connection._create_connection = self.connect_by_name
+        if self.url.authorization:
+            self.headers["Authorization"] = self.url.authorization  # an access token replaces it
+
+    def connect_by_name(self, host_and_port: tuple, timeout: float, source_address: object) -> socket.socket:
+        """Connect to the node, or else to another one of its name: a server may listen on IPv4 or IPv6 alone."""
+        failures = []
+        for node in self.client._locate(self.node, self.timeout):
+            if failures:
+                self.client._avoid(self.node)
+            self.node = node
+            try:
+                return _connect(node, timeout)
+            except OSError as e:
+                failures.append("%s: %s" % (node.sockaddr[0], e))
+            if self.is_cancelled:
+                break
+        raise OSError(", ".join(failures))
 
     def send(self):
         """Return the JSON object of the answer, or raise a LockdError."""
         token = self.client._read_token()
         if token:
-            if self.url.scheme != "https" and self.url.hostname not in ("localhost", "127.0.0.1", "::1"):
-                raise LockdError("%s gets no access token without https" % self.node, status=401)
+            if self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
+                raise LockdError("%s gets no access token without https" % (self.url,), status=401)
             self.headers["Authorization"] = "Bearer " + token
         self.sent_at = _clock()
         try:
@@ -740,11 +1102,13 @@ class _Request:
             self.connection.sock.settimeout(self.timeout)
             if self.is_cancelled:
                 raise OSError("the request was cancelled")
-            self.connection.request("POST", self.url.path + self.path, self.body, self.headers)
+            self.has_connected = True
+            method = "GET" if self.body is None else "POST"
+            self.connection.request(method, self.url.path + self.path, self.body, self.headers)
             response = self.connection.getresponse()
             status, text = response.status, response.read()
         except (OSError, ValueError, http.client.HTTPException) as e:
-            error = LockdError("ask %s: %s" % (self.node, e))
+            error = LockdError("ask %s: %s" % (self.node if self.has_connected else self.url, e))
         else:
             answer = _parse_answer(text)
             if status == 200 and answer:
@@ -752,6 +1116,7 @@ class _Request:
             error = _error_of(status, answer)
         finally:
             self.connection.close()
+        error._node = self.node
         if error._is_retryable:
             self.client._avoid(self.node)
         raise error
@@ -787,17 +1152,168 @@ def _start_thread(target, argument, kind=threading.Thread):
     return True
 
 
-def _create_ssl_context():
+def _connect(node: _Node, timeout: float) -> socket.socket:
+    sock = socket.socket(node.family, socket.SOCK_STREAM)
+    try:
+        sock.settimeout(timeout)
+        sock.connect(node.sockaddr)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
+def _with_failures(error: LockdError, failures: "dict[_Node, LockdError]") -> LockdError:
+    """Add each node's failure to an error. The last one alone can hide that the only live node is not trusted."""
+    texts = [] if error in failures.values() else [str(error)]
+    for node, failure in failures.items():
+        text = str(failure)
+        texts.append(text if text.startswith("ask ") else "ask %s: %s" % (node, text))
+    error.args = ("; ".join(dict.fromkeys(texts)),)
+    return error
+
+
+def _current_task() -> object:
+    asyncio = sys.modules.get("asyncio")  # without it there are no tasks, and it is slow to import
+    try:
+        return asyncio.current_task() if asyncio else None
+    except RuntimeError:  # this thread runs no event loop
+        return None
+
+
+def _refuse_lazy_function(fn: Callable) -> None:
+    """Raise TypeError unless a call of fn runs its code, which is what the lock has to cover."""
+    if not callable(fn):
+        raise TypeError("lockd needs a function, not %s" % type(fn).__name__)
+    inner = inspect.unwrap(fn)  # contextlib.contextmanager hides a generator function
+    if inspect.iscoroutinefunction(fn) or inspect.isasyncgenfunction(inner) or inspect.isgeneratorfunction(inner):
+        raise _lazy_error(fn)
+
+
+def _refuse_lazy_result(fn: Callable, result: object) -> object:
+    """Return the result of fn, unless it shows that fn only wraps a generator or coroutine function."""
+    if inspect.iscoroutine(result):
+        result.close()  # or Python warns that it was never awaited
+    if inspect.iscoroutine(result) or inspect.isasyncgen(result) or inspect.isgenerator(result):
+        raise _lazy_error(fn)
+    return result
+
+
+def _lazy_error(fn: Callable) -> TypeError:
+    return TypeError(
+        "%s returns a generator or coroutine, which would run after the lock is released: "
+        "use a with statement inside a generator, and lockd_asyncio in a coroutine" % getattr(fn, "__name__", "it")
+    )
+
+
+def _decode(data: bytes) -> str:
+    """Decode a file. Windows PowerShell writes UTF-16."""
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return data.decode("utf-16" if is_utf16 else "utf-8", errors="replace")
+
+
+def _clean(text: str) -> str:
+    """Remove what editors and env files leave around a value: a BOM, white space and one pair of quotes."""
+    text = text.strip().lstrip("\ufeff").strip()
+    if text[:1] in ("'", '"') and text[1:].find(text[0]) == len(text) - 2 >= 0:
+        text = text[1:-1].strip()
+    return text
+
+
+def _path_from_environment(variable: str) -> str:
+    path = os.environ.get(variable, "")
+    return path if os.path.exists(path) else _clean(path)
+
+
+def _parse_token(text: str, source: str) -> str:
+    """Return the token in a variable or a file, or "" if it is blank."""
+    token = _clean(re.sub(r"(?i)^bearer\s+", "", _clean(text)))
+    if not re.fullmatch(r"[!-~]*", token) or re.search("[\"']", token) or token.lower() == "bearer":
+        raise LockdError("%s is malformed: it must contain one access token and nothing else" % source, status=401)
+    return token
+
+
+def _token_from_environment() -> str:
+    token = _parse_token(os.environ.get("LOCKD_TOKEN", ""), "LOCKD_TOKEN")
+    if re.fullmatch(r"[0-9,]*", token):  # under "lockd run", these are the fencing tokens
+        return ""
+    if not token.startswith("lockd_"):
+        raise LockdError('LOCKD_TOKEN is malformed: an access token begins with "lockd_"', status=401)
+    return token
+
+
+def _parse_addresses(addrs: "str | list[str]", source: str) -> "list[_Address]":
+    if isinstance(addrs, str):
+        addrs = _clean(addrs).split(",")
+    addresses = []
+    for number, text in enumerate(filter(None, map(_clean, addrs)), 1):
+        address = _parse_address(text)
+        if not address:  # the message leaves out the text, any part of which may be a password
+            raise LockdError(
+                "address %d of %s is malformed: write host:port or https://[user:password@]host[:port][/path], with "
+                "commas between addresses, and percent-encode special characters in a password" % (number, source),
+                status=400,
+            )
+        addresses.append(address)
+    return list(dict.fromkeys(addresses)) or [_parse_address("127.0.0.1:8080")]
+
+
+def _parse_address(text: str) -> "_Address | None":
+    """Return None if the address is malformed."""
+    try:
+        url = urllib.parse.urlsplit(text if "://" in text else "http://" + text)
+        port = url.port
+    except ValueError:
+        return None
+    netloc = url.netloc.rpartition("@")[2]
+    is_password_cut = "@" in url.path + url.query + url.fragment  # by a slash or the like in it
+    if not url.hostname or is_password_cut or re.search(r"[\x00-\x1f\x7f]", text):
+        return None
+    if re.search(r"[\s\"';]", netloc) or not re.fullmatch(r"[!#-~]*", url.path):
+        return None
+    authorization = ""
+    if url.username or url.password:
+        pair = urllib.parse.unquote_to_bytes(os.fsencode("%s:%s" % (url.username, url.password or "")))
+        authorization = "Basic " + base64.b64encode(pair).decode()
+    if port is None:
+        port = 443 if url.scheme == "https" else 80
+    return _Address(url.scheme, netloc, url.hostname, port, url.path.rstrip("/"), authorization, _is_name(url.hostname))
+
+
+def _is_name(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def _create_ssl_context(authority, certificate, key):
     """Return the context that the environment asks for, or None for the default."""
-    authority, certificate, key = (os.environ.get("LOCKD_" + name) for name in ("CACERT", "CLIENT_CERT", "CLIENT_KEY"))
     if not authority and not certificate:
         return None
     import ssl  # which some builds of Python do not have
 
-    context = ssl.create_default_context(cafile=authority or None)
+    with _blaming("LOCKD_CACERT"):
+        context = ssl.create_default_context(cafile=authority or None)
     if certificate:
-        context.load_cert_chain(certificate, key or None)
+        with _blaming("LOCKD_CLIENT_CERT or LOCKD_CLIENT_KEY"):
+            context.load_cert_chain(certificate, key or None)
     return context
+
+
+@contextlib.contextmanager
+def _blaming(variable: str) -> "Iterator[None]":
+    """Name a variable in an OSError from the block, because ssl does not say which file it could not load."""
+    try:
+        yield
+    except OSError as e:
+        e.strerror = "%s: %s" % (variable, e.strerror or e)
+        raise
+
+
+def _lock_path(namespace: str, lock: str) -> str:
+    return "/v1/namespaces/%s/locks/%s" % (urllib.parse.quote(namespace, safe=""), urllib.parse.quote(lock, safe=""))
 
 
 def _parse_name(name):
@@ -858,6 +1374,27 @@ def _leave_locks_to_parent():
         for lock in client._held:
             lock._end_reason, lock._valid_until = "it belongs to the parent process", 0
         client._reset()
+
+
+@atexit.register
+def _release_at_exit() -> None:
+    """Release the locks that are still held, unless a thread may still be working under one.
+
+    Python has joined all other threads by now, except the daemon threads. Any thread may use any Lock, so a
+    single daemon thread of the program is a reason to let the leases expire instead.
+    """
+    current = threading.current_thread()
+    if any(thread is not current and not isinstance(thread, _Thread) for thread in threading.enumerate()):
+        return
+    for client in list(_clients):
+        if client._pid != os.getpid():  # a fork in C code runs no hooks
+            continue
+        with client._changed:
+            grants = list(client._held)
+            client._held.clear()
+            for grant in grants:
+                grant._end_reason, grant._is_released = "it was released at exit", True
+        client._release_all(grants, _EXIT_TIMEOUT)
 
 
 if hasattr(os, "register_at_fork"):

@@ -153,3 +153,21 @@ func (p *program) wantEnd() {
 		p.t.Fatal(err)
 	}
 }
+
+// script is a program that needs no input, with the lines that it must print.
+type script struct {
+	name, source string
+	want         []string
+}
+
+// runScripts runs each script as a subtest, after a common prelude.
+func (n *testNode) runScripts(t *testing.T, prelude string, scripts []script) {
+	t.Helper()
+	for _, s := range scripts {
+		t.Run(s.name, func(t *testing.T) {
+			p := n.start(t, prelude+s.source)
+			p.want(s.want...)
+			p.wantEnd()
+		})
+	}
+}

@@ -1,0 +1,153 @@
+//go:build python
+
+package python_test
+
+import "testing"
+
+// statePrelude adds helpers that read the cluster through a client of their own.
+const statePrelude = reusePrelude + `
+observer = lockd.Client()
+held = lambda name: observer.state(name)["held"]
+queued = lambda name, length=1: until(lambda: observer.state(name)["queue_length"] == length)
+
+def attempt(call):
+    try:
+        return call()
+    except Exception as e:
+        return type(e).__name__
+`
+
+func TestMutex(t *testing.T) {
+	t.Parallel()
+	startNode(t).runScripts(t, statePrelude, []script{
+		{"each entry acquires", `
+m = client.mutex("mutex/entry", wait=0)
+say(held("mutex/entry"))
+with m as first:
+    say(held("mutex/entry"), m.current is first, attempt(m.__enter__), held("mutex/entry"))
+with observer.lock("mutex/entry"):
+    say(attempt(m.__enter__))
+with m as second:
+    say(second.token > first.token, first.lost)
+say(held("mutex/entry"), attempt(lambda: m.current), attempt(client.mutex), attempt(lambda: client.mutex("a/")))
+`, []string{
+			"False", "True True RuntimeError True", "LockHeld", "True True", "False RuntimeError ValueError ValueError",
+		}},
+		{"threads exclude each other, even if it is reentrant", `
+m, events = client.mutex("mutex/threads", reentrant=True), []
+@m
+def work():
+    events.append(m.current.token)
+    time.sleep(0.002)
+    events.append(m.current.token)
+for thread in [start(lambda: [work() for _ in range(3)]) for _ in range(4)]:
+    thread.join()
+say(len(set(events)), events == sorted(events))
+`, []string{"12 True"}},
+		{"threads hold a shared one together", `
+m, barrier = client.mutex("mutex/shared", shared=True), threading.Barrier(2)
+thread = start(m(barrier.wait))
+m(barrier.wait)()
+thread.join()
+say(held("mutex/shared"))
+`, []string{"False"}},
+		{"the outermost block releases", `
+m = client.mutex("mutex/nested", reentrant=True)
+with m as outer:
+    with m as inner:
+        say(inner is outer)
+    say(attempt(m(lambda: 1 / 0)), held("mutex/nested"))
+say(held("mutex/nested"))
+with m as l:
+    l.release()
+    say(attempt(m(lambda: "entered")))
+`, []string{"True", "ZeroDivisionError True", "False", "LockLost"}},
+		{"neither another task nor a child process re-enters", `
+import asyncio
+m = client.mutex("mutex/others", reentrant=True, wait=0)
+enter = lambda: attempt(m(lambda: "entered"))
+async def other():
+    return enter()
+async def main():
+    with m:
+        say(enter(), await asyncio.create_task(other()))
+asyncio.run(main())
+with m:
+    if os.fork() == 0:
+        say(enter())
+        raise SystemExit
+    os.wait()
+    say(held("mutex/others"))
+`, []string{"entered RuntimeError", "LockHeld", "True"}},
+		{"a generator leaves its block in another thread", `
+def steps():
+    with client.mutex("mutex/steps"):
+        yield
+generator = steps()
+next(generator)
+start(lambda: next(generator, None)).join()
+say(held("mutex/steps"))
+`, []string{"False"}},
+		{"a decorator keeps the function, and refuses one that would run later", `
+import contextlib
+m = client.mutex("mutex/decorator")
+@m
+def add(a, b):
+    "Adds."
+    return a + b, held("mutex/decorator")
+say(add(1, b=2), add.__name__, add.__doc__)
+def generator():
+    yield
+async def coroutine():
+    pass
+async def async_generator():
+    yield
+lazy = [generator, coroutine, async_generator]
+say({attempt(lambda: m(f)) for f in lazy + [contextlib.contextmanager(generator), functools.partial(coroutine), 7]})
+say({attempt(m(lambda: f())) for f in lazy}, held("mutex/decorator"))
+`, []string{"(3, True) add Adds.", "{'TypeError'}", "{'TypeError'} False"}},
+	})
+}
+
+func TestLead(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	n.runScripts(t, statePrelude, []script{
+		{"returning hands over, and an exception ends the call", `
+terms = []
+def first(lock):
+    terms.append("first")
+    if len(terms) > 1:
+        raise KeyError
+    start(lambda: attempt(lambda: observer.lead("lead/turns", second)))
+    queued("lead/turns")
+def second(lock):
+    terms.append("second")
+    raise KeyError
+say(attempt(lambda: client.lead("lead/turns", first)), terms, held("lead/turns"))
+`, []string{"KeyError ['first', 'second', 'first'] False"}},
+		{"a coroutine function is refused", `
+async def fn(lock):
+    pass
+say(attempt(lambda: client.lead("lead/async", fn)))
+`, []string{"TypeError"}},
+	})
+	t.Run("a deposed leader is a candidate again", func(t *testing.T) {
+		p := n.start(t, statePrelude+`
+client, tokens = lockd.Client(ttl=6), []
+def fn(lock):
+    tokens.append(lock.token)
+    say("leads", lock.wait_lost(0.01))
+    if len(tokens) == 2:
+        return client.close()
+    say("lost", lock.wait_lost())
+    lock.check()
+client.lead("lead/lost", fn)
+say(tokens[1] > tokens[0], held("lead/lost"))
+`)
+		p.want("leads False")
+		n.Expire("lead/lost")
+		p.want("lost True", "leads False", "True False")
+		p.wantEnd()
+	})
+}
