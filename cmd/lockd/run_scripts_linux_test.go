@@ -32,7 +32,8 @@ func runScripts(t *testing.T, cases map[string]scriptCase) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var stdout, stderr bytes.Buffer
-			cmd := exec.Command("timeout", fmt.Sprint(hangTimeout.Seconds()), "sh", "-c", "mkfifo started finish\n"+tt.script)
+			script := "mkfifo started finish\n" + tt.script
+			cmd := exec.Command("timeout", fmt.Sprint(hangTimeout.Seconds()), "sh", "-c", script)
 			cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = t.TempDir(), env, &stdout, &stderr
 			err := cmd.Run()
 			if got := strings.Join(strings.Fields(stdout.String()), " "); err != nil || got != tt.stdout ||
@@ -60,7 +61,8 @@ func TestRunInScripts(t *testing.T) {
 		"within the time limit": {`lockd run --max-time 1h $a -- sh -c 'exit 3'; echo $?`, "3", ""},
 		"no wait": {`lockd run -w 0 held -- true; echo $?; lockd acquire -w 0s held; echo $?
 			lockd run --hold 0 held -- true; echo $?; lockd run -n -w 0 $a -- true; echo $?`, "75 75 75 0", ""},
-		"flock's flags": {`lockd run -xn $a -c 'echo 1 | cat'; lockd run --timeout 0.05 --conflict-exit-code 9 held -- true
+		"flock's flags": {`lockd run -xn $a -c 'echo 1 | cat'
+			lockd run --timeout 0.05 --conflict-exit-code 9 held -- true
 			echo $?; lockd run --nonblock held -- true; echo $?; lockd run -w 10 $a -- echo 2`, "1 9 75 2", ""},
 		"a flag that only flock has": {`lockd run -u $a; echo $?`, "125", "lockd release"},
 		"no dashes":                  {`lockd run $a ls -l; echo $?`, "125", "a command after --"},
@@ -83,7 +85,8 @@ func TestNestedRuns(t *testing.T) {
 		"through other runs": {`lockd run $a -- sh -c 'show="printenv LOCKD_LEASE LOCKD_FENCING_TOKEN LOCKD_LOCK"
 			$show >outer; lockd run $b -- lockd run $a -- lockd run $a -- $show | cmp - outer; echo $?'`, "0", ""},
 		"siblings": {`lockd run $a $b -- sh -c 'lockd run $a ` + sibling + `lockd run $a -- true; echo $?
-			lockd run $b $a -- true; echo $?; lockd run $b -- echo other; echo >finish; wait; lockd run $a -- echo later'`,
+			lockd run $b $a -- true; echo $?; lockd run $b -- echo other
+			echo >finish; wait; lockd run $a -- echo later'`,
 			"75 75 other later", "another nested run"},
 		"cousins": {`lockd run $a -- sh -c 'lockd run $b -- lockd run $a ` + sibling + `lockd run $a -- true; echo $?
 			echo >finish'`, "75", "another nested run"},
@@ -94,12 +97,14 @@ func TestNestedRuns(t *testing.T) {
 		"a second permit": {`lockd run --limit 2 $a -- sh -c 'lockd run --limit 2 $a ` + sibling + `
 			lockd run --limit 2 $a -- printenv LOCKD_LEASE >lease; echo $?; grep -cF $LOCKD_LEASE lease; echo >finish'`,
 			"0 0", ""},
-		"more permits":          {`lockd run --limit 2 $a -- lockd run --limit 2 --permits 2 $a -- true; echo $?`, "75", "1 of 2"},
-		"an upgrade":            {`lockd run -s $a -- lockd run $a -- true; echo $?`, "75", "shared, not exclusive"},
-		"a downgrade":           {`lockd run $a -- lockd run -s $a -- true; echo $?`, "75", "exclusive, not shared"},
-		"some of the locks":     {`lockd run $a -- lockd run $a $b -- true; echo $?`, "75", "only some"},
-		"a hold":                {`lockd run $a -- lockd run --hold 1h $a -- true; echo $?`, "75", "--hold"},
-		"a lease from a script": {`LOCKD_LEASE=$(lockd acquire --ttl 1h $a) lockd run $a -- true; echo $?`, "75", "renews"},
+		"more permits": {`lockd run --limit 2 $a -- lockd run --limit 2 --permits 2 $a -- true; echo $?`,
+			"75", "1 of 2"},
+		"an upgrade":        {`lockd run -s $a -- lockd run $a -- true; echo $?`, "75", "shared, not exclusive"},
+		"a downgrade":       {`lockd run $a -- lockd run -s $a -- true; echo $?`, "75", "exclusive, not shared"},
+		"some of the locks": {`lockd run $a -- lockd run $a $b -- true; echo $?`, "75", "only some"},
+		"a hold":            {`lockd run $a -- lockd run --hold 1h $a -- true; echo $?`, "75", "--hold"},
+		"a lease from a script": {`LOCKD_LEASE=$(lockd acquire --ttl 1h $a) lockd run $a -- true; echo $?`,
+			"75", "renews"},
 		"another cluster": {`lockd run $a -- lockd run --addr $OTHER $a -- \
 			env -u LOCKD_LEASE lockd run -n $a -- true; echo $?`, "75", "held by"},
 		"a lost lock": {`lockd run --ttl 1h $a -- sh -c 'lockd take --now --reason test $a >/dev/null
@@ -107,8 +112,10 @@ func TestNestedRuns(t *testing.T) {
 		"an inner run outlives the command": {`lockd run --grace 50ms $a -- sh -c '
 			lockd run $a -- sh -c "trap \"\" TERM; echo \$\$ >started; exec sleep 600" & cat started >inner'
 			kill -0 $(cat inner) || echo gone`, "gone", "terminating"},
-		"variables outside the outer run": {`lockd run $a -- sh -c 'export -p >variables; echo >started; read x <finish' &
-			read x <started; . ./variables; lockd run $a -- true; echo $?; echo >finish; wait; lockd run $a -- echo later`,
+		"variables outside the outer run": {`lockd run $a -- sh -c 'export -p >variables
+			echo >started; read x <finish' &
+			read x <started; . ./variables; lockd run $a -- true; echo $?
+			echo >finish; wait; lockd run $a -- echo later`,
 			"75 later", "does not descend"},
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -36,7 +35,8 @@ const fenceSignal = syscall.Signal(50)
 
 var (
 	scriptSetups = []string{
-		"umask 027", "ulimit -Sn 200", "exec 7<input", "export A='x  y' B=", "cd /", "exec </dev/null",
+		"umask 027", "ulimit -Sn 200", "exec 7</dev/null", "export A='x  y' B=", "cd /", "exec </dev/null",
+		// Go's runtime does not reveal which other signals were ignored, as the manual says.
 		"trap '' HUP", "trap '' INT", "trap '' TSTP", "trap '' TTIN TTOU",
 	}
 	scriptSteps = []string{
@@ -111,7 +111,9 @@ func (s wrappedScript) observe(t *testing.T, dir string, env []string, wrapper .
 	}
 	// The calling shell's own messages contain process ids, so only the command's stderr is compared.
 	args := append([]string{"-c", "ulimit -c 0; exec <input\n" + s.Setup + call, "caller"}, wrapper...)
-	cmd := exec.Command(s.Shell, append(args, "bash", "-c", "exec 2>&6\n"+s.Command, "name", "a  b", "", "-n")...)
+	// The script must not inherit what this process ignores, as after nohup(1) or a test that has run a node.
+	args = append([]string{"--default-signal", s.Shell}, args...)
+	cmd := exec.Command("env", append(args, "bash", "-c", "exec 2>&6\n"+s.Command, "name", "a  b", "", "-n")...)
 	stdout, stdoutEnd := pipe()
 	three, threeEnd := pipe()
 	inputEnd, input := pipe()
@@ -155,7 +157,8 @@ func (s wrappedScript) observe(t *testing.T, dir string, env []string, wrapper .
 		case "group":
 			check(syscall.Kill(-cmd.Process.Pid, s.Signal))
 		case "keyboard":
-			_, err := keyboard.WriteString(map[syscall.Signal]string{syscall.SIGINT: "\x03", syscall.SIGQUIT: "\x1c"}[s.Signal])
+			keys := map[syscall.Signal]string{syscall.SIGINT: "\x03", syscall.SIGQUIT: "\x1c"}
+			_, err := keyboard.WriteString(keys[s.Signal])
 			check(err)
 		}
 	}
@@ -175,14 +178,10 @@ func (s wrappedScript) observe(t *testing.T, dir string, env []string, wrapper .
 
 // TestRunIsTransparent tests that a script cannot tell lockd run from flock, or from no wrapper. Those two differ in
 // two ways: flock turns a command's own death into status 128+n, as lockd run does, and it does not forward signals,
-// as lockd run must. It needs bash and flock.
+// as lockd run must. It needs bash, flock and GNU env.
 func TestRunIsTransparent(t *testing.T) {
 	t.Parallel()
 	env := lockdProcess(lockdtest.Start(t)).Env
-	// The scripts would ignore what this process was started to ignore, as by nohup(1).
-	handled := make(chan os.Signal, 1)
-	signal.Notify(handled, syscall.SIGHUP, syscall.SIGINT, syscall.SIGTSTP)
-	t.Cleanup(func() { signal.Stop(handled) })
 	const scripts = 60
 	for seed := range uint64(scripts) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
