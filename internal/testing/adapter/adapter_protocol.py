@@ -1,0 +1,44 @@
+"""What the two Python adapters share. docs/design/testing.md specifies the protocol."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from typing import Any, Iterator
+
+import lockd
+
+OWNER = os.environ["ADAPTER_OWNER"]
+TTL = int(os.environ["ADAPTER_TTL_MS"]) / 1000
+
+
+def read_commands() -> Iterator[dict[str, Any]]:
+    """Report that the adapter is ready, and yield its commands. The process exits at the end of its input."""
+    emit(0, "ready")
+    for line in sys.stdin:
+        yield json.loads(line)
+    os._exit(0)
+
+
+def wait_of(command: dict[str, Any]) -> float | None:
+    """Return the wait of an acquire in seconds."""
+    return command["wait_ms"] / 1000 if "wait_ms" in command else None
+
+
+def holders_of(state: dict[str, Any]) -> list[int]:
+    return [holder["token"] for holder in state["holders"]]
+
+
+def emit(call: int, event: str, **fields: object) -> None:
+    """Write an event. It is a single write, so any thread may call this."""
+    os.write(sys.stdout.fileno(), json.dumps({"id": call, "event": event, **fields}).encode() + b"\n")
+
+
+def emit_failure(call: int, error: BaseException) -> None:
+    outcome = "failed"
+    if isinstance(error, lockd.LockHeld):
+        outcome = "refused"
+    elif isinstance(error, lockd.LockLost):
+        outcome = "lost"
+    emit(call, "done", outcome=outcome, error=f"{type(error).__name__}: {error}")

@@ -1,0 +1,67 @@
+"""The adapter of lockd_asyncio.py. Each call is a task, and cancel cancels that task."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from typing import Any
+
+import lockd_asyncio
+from adapter_protocol import OWNER, TTL, emit, emit_failure, holders_of, read_commands, wait_of
+
+
+class Adapter:
+    def __init__(self) -> None:
+        self._calls: dict[int, tuple[asyncio.Task[None], asyncio.Queue[str]]] = {}  # that are not done
+
+    @functools.cached_property
+    def _client(self) -> lockd_asyncio.Client:
+        """The client. The first call creates it, and so reports a bad setting."""
+        return lockd_asyncio.Client(owner=OWNER, ttl=TTL)
+
+    async def serve(self) -> None:
+        commands, loop = read_commands(), asyncio.get_running_loop()
+        while True:
+            self._dispatch(await loop.run_in_executor(None, commands.__next__))
+
+    def _dispatch(self, command: dict[str, Any]) -> None:
+        call, op = command["id"], command["op"]
+        if op in ("acquire", "state", "close"):
+            ops: asyncio.Queue[str] = asyncio.Queue()
+            self._calls[call] = asyncio.create_task(self._call(command, ops)), ops
+        elif call in self._calls:
+            task, ops = self._calls[call]
+            if op == "cancel":
+                task.cancel()
+            else:
+                ops.put_nowait(op)
+
+    async def _call(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
+        call, tokens = command["id"], []
+        try:
+            if command["op"] == "acquire":
+                await self._hold(command, ops)
+            elif command["op"] == "state":
+                tokens = holders_of(await self._client.state(command["locks"][0]))
+            else:
+                await self._client.close()
+        except (Exception, asyncio.CancelledError) as error:
+            emit_failure(call, error)
+        else:
+            emit(call, "done", outcome="ok", tokens=tokens)
+        del self._calls[call]
+
+    async def _hold(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
+        call = command["id"]
+        async with self._client.lock(*command["locks"], wait=wait_of(command)) as lock:
+            emit(call, "granted", tokens=lock.tokens)
+            try:
+                while await ops.get() == "check":
+                    emit(call, "checked", held=not lock.lost)
+            except asyncio.CancelledError:
+                emit(call, "lost")
+                raise
+
+
+if __name__ == "__main__":
+    asyncio.run(Adapter().serve())

@@ -1,0 +1,72 @@
+// Package adapter lets a test drive each of lockd's clients in the same way.
+//
+// An adapter is a small program around one client object. It reads a Command from each line of its input, makes the
+// calls that a user of that client would make, and writes an Event for everything that the client reports. It has no
+// rules of its own: no retries, no deadlines and no cleanup. docs/design/testing.md specifies the protocol.
+package adapter
+
+// The environment variables that configure an adapter's client, besides those that the client reads itself.
+const (
+	OwnerVariable = "ADAPTER_OWNER"
+	TTLVariable   = "ADAPTER_TTL_MS"
+)
+
+// Op is the operation of a Command.
+type Op string
+
+// The operations.
+const (
+	OpAcquire Op = "acquire"
+	OpCheck   Op = "check"
+	OpRelease Op = "release"
+	OpCancel  Op = "cancel"
+	OpState   Op = "state"
+	OpClose   Op = "close"
+)
+
+// Command is a line of an adapter's input. OpAcquire, OpState and OpClose start a call with a new ID. The other
+// operations refer to an acquire, and are ignored once it is done.
+type Command struct {
+	ID int `json:"id"`
+	Op Op  `json:"op"`
+	// Locks are names such as "jobs/nightly". OpState has one.
+	Locks []string `json:"locks,omitempty"`
+	// WaitMillis limits the wait of an acquire. Nil means no limit, and 0 no wait.
+	WaitMillis *int64 `json:"wait_ms,omitempty"`
+	// Reuse makes the Python adapter enter the Lock object of the last grant again. Other adapters ignore it.
+	Reuse bool `json:"reuse,omitempty"`
+}
+
+// EventType says what an Event reports.
+type EventType string
+
+// The types of events.
+const (
+	EventReady   EventType = "ready"
+	EventGranted EventType = "granted"
+	EventChecked EventType = "checked"
+	EventLost    EventType = "lost"
+	EventDone    EventType = "done"
+)
+
+// Outcome is how a call has ended.
+type Outcome string
+
+// The outcomes.
+const (
+	OK      Outcome = "ok"      // for an acquire: the locks were held until their release
+	Refused Outcome = "refused" // others held a lock throughout the wait
+	Lost    Outcome = "lost"
+	Failed  Outcome = "failed" // any other error
+)
+
+// Event is a line of an adapter's output.
+type Event struct {
+	ID   int       `json:"id"`
+	Type EventType `json:"event"`
+	// Tokens has the fencing token of each lock with EventGranted, and of each holder with the EventDone of OpState.
+	Tokens  []uint64 `json:"tokens,omitempty"`
+	Held    bool     `json:"held,omitempty"`    // with EventChecked
+	Outcome Outcome  `json:"outcome,omitempty"` // with EventDone
+	Error   string   `json:"error,omitempty"`   // with EventDone: the client's message
+}

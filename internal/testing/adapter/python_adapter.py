@@ -1,0 +1,102 @@
+"""The adapter of lockd.py.
+
+Its users cancel a wait with Ctrl-C, which only the main thread receives. So an acquire runs in the main thread if that
+is idle, and only then can it be cancelled. Every other call gets a thread of its own.
+"""
+
+from __future__ import annotations
+
+import functools
+import queue
+import signal
+import threading
+from typing import Any
+
+import lockd
+from adapter_protocol import OWNER, TTL, emit, emit_failure, holders_of, read_commands, wait_of
+
+
+class Adapter:
+    def __init__(self) -> None:
+        self._ops: dict[int, queue.SimpleQueue[str]] = {}  # of the acquires that are not done
+        self._last_lock: lockd.Lock | None = None
+        self._main_commands: queue.SimpleQueue[dict[str, Any]] = queue.SimpleQueue()
+        self._main_call: int | None = None  # the acquire that occupies the main thread
+        self._is_main_waiting = False
+
+    @functools.cached_property
+    def _client(self) -> lockd.Client:
+        """The client. The first call creates it, and so reports a bad setting."""
+        return lockd.Client(owner=OWNER, ttl=TTL)
+
+    def serve(self) -> None:
+        signal.signal(signal.SIGINT, self._interrupt_wait)
+        threading.Thread(target=self._dispatch, args=(threading.get_ident(),), daemon=True).start()
+        while True:
+            self._call(self._main_commands.get())
+
+    def _interrupt_wait(self, _signal: int, _frame: object) -> None:
+        if self._is_main_waiting:
+            raise KeyboardInterrupt
+
+    def _dispatch(self, main_thread: int) -> None:
+        for command in read_commands():
+            call, op = command["id"], command["op"]
+            if op == "acquire":
+                self._ops[call] = queue.SimpleQueue()
+            if op == "acquire" and self._main_call is None:
+                self._main_call = call
+                self._main_commands.put(command)
+            elif op in ("acquire", "state", "close"):
+                threading.Thread(target=self._call, args=(command,)).start()
+            elif op == "cancel":
+                if call == self._main_call:
+                    signal.pthread_kill(main_thread, signal.SIGINT)
+            elif ops := self._ops.get(call):
+                ops.put(op)
+
+    def _call(self, command: dict[str, Any]) -> None:
+        call, tokens = command["id"], []
+        try:
+            if command["op"] == "acquire":
+                self._hold(command)
+            elif command["op"] == "state":
+                tokens = holders_of(self._client.state(command["locks"][0]))
+            else:
+                self._client.close()
+        except (Exception, KeyboardInterrupt) as error:
+            emit_failure(call, error)
+        else:
+            emit(call, "done", outcome="ok", tokens=tokens)
+
+    def _hold(self, command: dict[str, Any]) -> None:
+        call = command["id"]
+        try:
+            with self._lock_for(command) as lock:
+                self._last_lock = lock
+                emit(call, "granted", tokens=lock.tokens)
+                while (op := self._ops[call].get()) == "check":
+                    emit(call, "checked", held=not lock.lost)
+                if op == "lost":
+                    emit(call, "lost")
+        finally:
+            del self._ops[call]
+            if call == self._main_call:
+                self._main_call = None
+
+    def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:
+        if command.get("reuse") and self._last_lock:
+            return self._last_lock
+        call = command["id"]
+        ops = self._ops[call]
+        if call == self._main_call:
+            self._is_main_waiting = True
+        try:
+            return self._client.lock(*command["locks"], wait=wait_of(command), on_lost=lambda _: ops.put("lost"))
+        finally:
+            if call == self._main_call:
+                self._is_main_waiting = False
+
+
+if __name__ == "__main__":
+    Adapter().serve()
