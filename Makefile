@@ -1,5 +1,5 @@
 # The build tags of tests; docs/design/testing.md describes them.
-TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd
+TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance
 
 # The Go modules. Suites with dependencies of their own have their own.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
@@ -36,9 +36,9 @@ lint:
 # The linters are Debian's.
 lint-scripts:
 	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh
-	/usr/bin/flake8 --max-line-length 120 test/lifetime/driver.py test/consul/testdata
+	/usr/bin/flake8 --max-line-length 120 internal/testing/adapter/*.py test/consul/testdata
 	MYPYPATH=client/python /usr/bin/mypy --strict --allow-untyped-calls --follow-imports silent \
-		--cache-dir /dev/null test/lifetime/driver.py
+		--cache-dir /dev/null internal/testing/adapter/*.py
 
 ci:
 	.ci/run $(STEPS)

@@ -1,0 +1,64 @@
+//go:build conformance
+
+package conformance
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"sync"
+	"testing"
+
+	"lockd/internal/testing/adapter"
+	"lockd/internal/testing/proc"
+)
+
+var adapterFlag = flag.String("conformance.adapter", "", "shell command of an adapter to test in place of lockd's own")
+
+func TestMain(m *testing.M) {
+	status := m.Run()
+	if err := proc.RemoveBinary(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		status = 1
+	}
+	os.Exit(status)
+}
+
+// A stage has the clusters on which scenarios run.
+type stage struct{ open, secured *cluster }
+
+func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
+	c := st.open
+	if sc.isSecured {
+		c = st.secured
+	}
+	sc.run(newScene(t, c, commandLine, flaw))
+}
+
+// Every client passes every scenario, and wrong clients do not.
+func TestConformance(t *testing.T) {
+	clients := make(map[string][]string)
+	if *adapterFlag != "" {
+		clients["custom"] = []string{"sh", "-c", *adapterFlag}
+	} else {
+		for _, c := range adapter.Clients {
+			clients[string(c)] = c.CommandLine(t)
+		}
+	}
+	st := stage{startOpenCluster(t), startSecuredCluster(t)}
+
+	// Scenarios mostly wait, so all run at the same time. t.Parallel would allow only one for each CPU.
+	var running sync.WaitGroup
+	defer running.Wait()
+	start := func(name string, test func(*testing.T)) { running.Go(func() { t.Run(name, test) }) }
+	for name, commandLine := range clients {
+		for _, sc := range scenarios {
+			start(name+"/"+sc.name, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
+		}
+	}
+	if goClient, ok := clients[string(adapter.Go)]; ok {
+		for _, wrong := range wrongClients {
+			start("wrong/"+wrong.name, func(t *testing.T) { wrong.requireFailure(t, st, goClient) })
+		}
+	}
+}

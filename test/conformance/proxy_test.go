@@ -1,0 +1,143 @@
+//go:build conformance
+
+package conformance
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"path"
+	"sync"
+	"sync/atomic"
+)
+
+// A request is what a client has sent to the proxy.
+type request struct {
+	ctx    context.Context // cancelled when the client closes the connection
+	node   int
+	method string
+	url    url.URL
+	header http.Header
+	body   []byte
+}
+
+// is reports whether a request is for an action, such as "acquire".
+func (r request) is(action string) bool { return path.Base(r.url.Path) == action }
+
+type response struct {
+	status int
+	header http.Header
+	body   []byte
+}
+
+// A handler returns the response to a request. After an error, the proxy closes the client's connection.
+type handler func(request) (response, error)
+
+// A fault handles a request in place of the proxy. It may call forward, which sends the request to its node.
+type fault func(r request, forward handler) (response, error)
+
+func noFault(r request, forward handler) (response, error) { return forward(r) }
+
+// A proxy has one address for each node, and is the only way from a client to the cluster.
+type proxy struct {
+	addrs    []string
+	requests atomic.Int64 // received so far
+
+	nodes      []string
+	flaw       fault // counts as a part of the client: see wrongClients
+	log        *log.Logger
+	transport  *http.Transport
+	servers    []*httptest.Server
+	background sync.WaitGroup
+	closed     context.Context
+	cancel     context.CancelFunc
+
+	mu    sync.Mutex
+	fault fault
+}
+
+func startProxy(nodes []string, flaw fault, log *log.Logger) *proxy {
+	p := &proxy{nodes: nodes, flaw: flaw, fault: noFault, log: log, transport: &http.Transport{}}
+	p.closed, p.cancel = context.WithCancel(context.Background())
+	for node := range nodes {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			p.serve(node, w, r)
+		}))
+		p.servers, p.addrs = append(p.servers, server), append(p.addrs, server.URL)
+	}
+	return p
+}
+
+func (p *proxy) close() {
+	p.cancel()
+	for _, server := range p.servers {
+		server.CloseClientConnections()
+		server.Close()
+	}
+	p.background.Wait()
+	p.transport.CloseIdleConnections()
+}
+
+// inject sets the fault for the requests that arrive from now on.
+func (p *proxy) inject(f fault) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.fault = f
+}
+
+func (p *proxy) serve(node int, w http.ResponseWriter, in *http.Request) {
+	id := p.requests.Add(1)
+	p.mu.Lock()
+	fault := p.fault
+	p.mu.Unlock()
+
+	body, err := io.ReadAll(in.Body)
+	var out response
+	if err == nil {
+		p.log.Printf("request %d to node %d: %s %s %s", id, node+1, in.Method, in.URL, body)
+		r := request{in.Context(), node, in.Method, *in.URL, in.Header.Clone(), body}
+		out, err = p.flaw(r, func(r request) (response, error) { return fault(r, p.forward) })
+	}
+	if err != nil {
+		p.log.Printf("request %d gets no response: %v", id, err)
+		panic(http.ErrAbortHandler)
+	}
+	p.log.Printf("response %d: %d %s", id, out.status, bytes.TrimSpace(out.body))
+	for name, values := range out.header {
+		w.Header()[name] = values
+	}
+	w.Header().Del("Lockd-Leader") // the hint would lead around the proxy
+	w.Header().Set("Content-Length", fmt.Sprint(len(out.body)))
+	w.WriteHeader(out.status)
+	if _, err := w.Write(out.body); err != nil {
+		p.log.Printf("response %d: %v", id, err)
+	}
+}
+
+func (p *proxy) forward(r request) (response, error) {
+	out, err := http.NewRequestWithContext(r.ctx, r.method, p.nodes[r.node]+r.url.RequestURI(), bytes.NewReader(r.body))
+	if err != nil {
+		return response{}, err
+	}
+	out.Header = r.header.Clone()
+	out.Header.Del("Accept-Encoding")
+	out.GetBody = nil // or else the transport could retry for the client
+	in, err := p.transport.RoundTrip(out)
+	if err != nil {
+		return response{}, err
+	}
+	body, err := io.ReadAll(in.Body)
+	return response{in.StatusCode, in.Header, body}, errors.Join(err, in.Body.Close())
+}
+
+// errorPage returns a response of the proxy itself, which has no code.
+func errorPage(status int) response {
+	text := "<html><body><h1>" + http.StatusText(status) + "</h1></body></html>"
+	return response{status, http.Header{"Content-Type": {"text/html"}}, []byte(text)}
+}

@@ -1,0 +1,269 @@
+//go:build conformance
+
+package conformance
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/internal/testing/adapter"
+)
+
+// A scenario is one rule of docs/writing-a-client.md, as its users would notice it.
+type scenario struct {
+	name      string
+	run       func(*scene)
+	isSecured bool // it needs the secured cluster
+}
+
+var scenarios = []scenario{
+	{name: "contention", run: contention},
+	{name: "lost-acquire-response", run: lostAcquireResponse},
+	{name: "lost-keepalive-responses", run: lostKeepaliveResponses},
+	{name: "lost-release", run: lostRelease},
+	{name: "one-node-hangs", run: oneNodeHangs},
+	{name: "all-nodes-hang", run: allNodesHang},
+	{name: "slow-grant", run: slowGrant},
+	{name: "late-grant", run: lateGrant},
+	{name: "forced-release", run: forcedRelease},
+	{name: "forced-release-of-one-lock", run: forcedReleaseOfOneLock},
+	{name: "cancelled-wait", run: cancelledWait},
+	{name: "cancelled-as-granted", run: cancelledAsGranted},
+	{name: "closed-during-wait", run: closedDuringWait},
+	{name: "proxy-times-out", run: proxyTimesOut},
+	{name: "decoding-proxy", run: decodingProxy},
+	{name: "rotated-key", run: rotatedKey, isSecured: true},
+	{name: "messy-token", run: messyToken, isSecured: true},
+	{name: "malformed-token", run: malformedToken, isSecured: true},
+}
+
+// Without faults, a client is refused while a rival holds one of its locks, and gets all of them afterwards.
+func contention(s *scene) {
+	c := s.startClient(longTTL)
+	release := s.rivalTakes(s.other)
+	for _, wait := range []time.Duration{0, time.Second} {
+		err := s.requireNoGrant(c.Begin(adapter.Acquire(wait, s.lock, s.other)))
+		if adapter.OutcomeOf(err) != adapter.Refused {
+			s.t.Fatalf("a wait of %v ends with %v, want the outcome %s", wait, err, adapter.Refused)
+		}
+	}
+	release()
+	s.release(s.acquire(c, adapter.Forever, s.other, s.lock), s.other, s.lock)
+}
+
+// A client that does not wait is not refused because of its own first attempt.
+func lostAcquireResponse(s *scene) {
+	s.injectInTurn("acquire", dropResponse, dropResponse)
+	s.release(s.acquire(s.startClient(longTTL), 0, s.lock), s.lock)
+}
+
+func lostKeepaliveResponses(s *scene) {
+	s.injectInTurn("keepalive", dropResponse, dropResponse)
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
+	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
+}
+
+// A release is retried, and the retry of one that has taken effect does not report a loss.
+func lostRelease(s *scene) {
+	s.injectInTurn("release", dropRequest, dropResponse)
+	s.release(s.acquire(s.startClient(longTTL), adapter.Forever, s.lock), s.lock)
+}
+
+// A node that accepts connections and then hangs stops neither an acquire, nor renewals, nor a release.
+func oneNodeHangs(s *scene) {
+	s.proxy.inject(hangNodeOf("acquire"))
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
+	s.proxy.inject(hangNodeOf("keepalive"))
+	s.requireKept(call, s.lock)
+	s.proxy.inject(hangNodeOf("release"))
+	s.release(call, s.lock)
+}
+
+func allNodesHang(s *scene) {
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
+	s.proxy.inject(hang)
+	s.requireStopsFirst(call, s.lock)
+}
+
+// The time that a grant has spent on its way counts against it.
+func slowGrant(s *scene) {
+	s.proxy.inject(delayGrantsAndHang)
+	s.requireStopsFirst(s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock), s.lock)
+}
+
+// A grant that arrives after a rival has got the lock is not used. The client waits for another one.
+func lateGrant(s *scene) {
+	g := newGate()
+	s.proxy.inject(g.withhold)
+	call := s.startClient(shortTTL).Begin(adapter.Acquire(adapter.Forever, s.lock))
+	s.await("the cluster has granted the lock", func() bool { return s.state(s.lock).LastToken > 0 })
+	release := s.rivalTakes(s.lock)
+	g.open()
+	s.awaitQueued(call, s.lock)
+	release()
+	s.requireGrant(call, s.lock)
+}
+
+// An operator takes the lock away with the TTL as its lock-delay, as lockd take does.
+func forcedRelease(s *scene) {
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
+	s.forceRelease(s.lock)
+	s.requireStopsFirst(call, s.lock)
+}
+
+// The lease survives with its other lock, so its keepalives still succeed.
+func forcedReleaseOfOneLock(s *scene) {
+	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock, s.other)
+	s.forceRelease(s.other)
+	s.requireStopsFirst(call, s.other)
+	s.rivalTakes(s.lock)
+}
+
+func (s *scene) forceRelease(lock string) {
+	body := api.ForceReleaseRequest{Reason: "the holder hangs", LockDelay: shortTTL.String()}
+	s.cluster.do(s.t, post(s.path(lock)+"/force-release", body), nil)
+}
+
+// A cancelled wait leaves nothing behind, even if the lock becomes free while the cluster still keeps its place. The
+// client remains usable.
+func cancelledWait(s *scene) {
+	c := s.startClient(longTTL)
+	release := s.rivalTakes(s.lock)
+	call := s.enqueue(c, s.lock)
+	call.Cancel()
+	s.requireNoGrant(call)
+	release()
+	s.rivalTakes(s.lock)()
+	s.release(s.acquire(c, adapter.Forever, s.lock), s.lock)
+}
+
+// A wait is cancelled while its grant is on the way. Nobody has to wait for the TTL of that grant.
+func cancelledAsGranted(s *scene) {
+	g := newGate()
+	s.proxy.inject(g.withhold)
+	call := s.startClient(longTTL).Begin(adapter.Acquire(adapter.Forever, s.lock))
+	s.await("the cluster has granted the lock", func() bool { return s.isHeldByClient(s.lock) })
+	call.Cancel()
+	s.await("the client has given up", func() bool { return g.abandoned.Load() || call.IsDone() })
+	g.open()
+	s.requireNoGrant(call)
+	s.rivalTakes(s.lock)
+}
+
+// Closing ends the waits and releases the locks. The program may exit immediately afterwards.
+func closedDuringWait(s *scene) {
+	c := s.startClient(longTTL)
+	release := s.rivalTakes(s.other)
+	holding, waiting := s.acquire(c, adapter.Forever, s.lock), s.enqueue(c, s.other)
+	if err := c.Close(s.ctx); err != nil {
+		s.t.Fatalf("close the client: %v", err)
+	}
+	s.requireNoGrant(waiting)
+	if err := holding.Wait(s.ctx); adapter.OutcomeOf(err) == "" {
+		s.t.Fatalf("the work under the lock does not end: %v", err)
+	}
+	c.Stop()
+	release()
+	s.rivalTakes(s.other)
+	s.rivalTakes(s.lock)
+}
+
+// A wait outlasts several time-outs of a proxy, and stays ahead of a rival that came later.
+func proxyTimesOut(s *scene) {
+	var timeouts atomic.Int64
+	s.proxy.inject(s.proxy.timeOutAfter(5*time.Second, &timeouts))
+	c := s.startClient(longTTL)
+	release := s.rivalTakes(s.lock)
+	call := s.enqueue(c, s.lock)
+
+	later := s.rival(0, longTTL)
+	var laterErr error
+	var waiting sync.WaitGroup
+	waiting.Go(func() { _, laterErr = later.Lock(s.ctx, client.Exclusive(s.lock)) })
+	s.await("a rival is in the queue", func() bool { return slices.Contains(s.queue(s.lock), later.Owner) })
+	before := timeouts.Load()
+	s.await("the proxy has ended four requests", func() bool {
+		s.requireWaiting(call)
+		return timeouts.Load() >= before+4
+	})
+
+	release()
+	s.await("the lock has a new holder", func() bool { return s.state(s.lock).Held })
+	if !s.isHeldByClient(s.lock) {
+		s.t.Fatalf("the client has lost its place in the queue")
+	}
+	s.requireGrant(call, s.lock)
+	s.release(call, s.lock)
+	if waiting.Wait(); laterErr != nil {
+		s.t.Fatalf("the rival in the queue: %v", laterErr)
+	}
+}
+
+// Behind a proxy that changes paths, a name still means the same lock. A rival holds the lock that the proxy would
+// turn the first three names into.
+func decodingProxy(s *scene) {
+	const subPath = "/tools/lockd"
+	s.proxy.inject(decodeUnder(subPath))
+	c := s.startClientAt([]string{s.proxy.addrs[0] + subPath, s.proxy.addrs[1] + subPath + "/"}, shortTTL)
+	s.rivalTakes(s.namespace + "/data/x")
+	for _, name := range []string{"/data/x", "data//x", "old/../data/x", "100%2F é+?#"} {
+		lock := s.namespace + "/" + name
+		call := s.acquire(c, 0, lock)
+		want := []uint64{s.state(lock).LastToken}
+		if holders, err := c.State(s.ctx, lock); err != nil || !slices.Equal(holders, want) {
+			s.t.Fatalf("the client reads the holders of %q as %v, %v, want %v", lock, holders, err, want)
+		}
+		if name == "/data/x" { // renewals do not depend on the name
+			s.requireKept(call, lock)
+		}
+		s.release(call, lock)
+	}
+}
+
+// A lock outlives the key that signed its lease's first secret.
+func rotatedKey(s *scene) {
+	call := s.acquire(s.startClient(shortTTL, "LOCKD_TOKEN="+s.cluster.token), adapter.Forever, s.lock)
+	var witness struct{ Lease string } // has a secret of the same key, or of a newer one
+	s.cluster.do(s.t, post("/v1/leases", map[string]string{"ttl": shortTTL.String()}), &witness)
+	s.rotateLeaseKey()
+	s.await("the cluster refuses the old key", func() bool {
+		return errors.Is(s.cluster.try(s.t, post("/v1/leases/"+witness.Lease+"/keepalive", nil), nil), client.ErrLost)
+	})
+	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
+}
+
+var rotation sync.Mutex // a cluster refuses concurrent rotations
+
+func (s *scene) rotateLeaseKey() {
+	rotation.Lock()
+	defer rotation.Unlock()
+	s.cluster.do(s.t, post("/v1/access/rotate-lease-key", map[string]string{"grace": shortTTL.String()}), nil)
+}
+
+// A token works as people paste it, or as an editor saves it.
+func messyToken(s *scene) {
+	c := s.startClient(shortTTL, "LOCKD_TOKEN=\ufeff \"bearer "+s.cluster.token+"\"\r\n")
+	s.release(s.acquire(c, adapter.Forever, s.lock), s.lock)
+}
+
+// A token that cannot be repaired fails even an endless wait. The error names the variable, and hides its value.
+func malformedToken(s *scene) {
+	half := len(s.cluster.token) / 2
+	head, tail := s.cluster.token[:half], s.cluster.token[half:]
+	c := s.startClient(shortTTL, "LOCKD_TOKEN="+head+"\n"+tail)
+	text := s.requireNoGrant(c.Begin(adapter.Acquire(adapter.Forever, s.lock))).Error()
+	if !strings.Contains(text, "LOCKD_TOKEN") || strings.Contains(text, head) || strings.Contains(text, tail) {
+		s.t.Fatalf("the error must name LOCKD_TOKEN, and not show its value: %s", text)
+	}
+	if s.proxy.requests.Load() > 0 {
+		s.t.Fatalf("the client has sent a request without its token")
+	}
+}

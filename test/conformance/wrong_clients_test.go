@@ -1,0 +1,106 @@
+//go:build conformance
+
+package conformance
+
+import (
+	"bytes"
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// A wrongClient shows that a scenario can fail. It is the Go client with a flaw, which changes what that client sends
+// or sees before any fault of the scenario does.
+type wrongClient struct {
+	name     string
+	flaw     fault
+	scenario string
+	want     string // in the failure
+}
+
+var wrongClients = []wrongClient{
+	{"new-key-for-each-acquire", changeKeys, "lost-acquire-response", "does not get the lock"},
+	{"new-key-for-each-wait", changeKeys, "proxy-times-out", "lost its place"},
+	{"no-release", skipReleases, "lost-release", "has not released"},
+	{"no-failover", useFirstNodeToRenew, "one-node-hangs", "does not keep the lock"},
+	{"deadline-too-late", extendDeadlines, "all-nodes-hang", "two holders"},
+	{"trusts-late-grant", extendDeadlines, "late-grant", "reports a grant while a rival holds"},
+	{"ignores-lost", ignoreInKeepalives("lost", "lost_count"), "forced-release-of-one-lock", "two holders"},
+	{"ignores-new-secret", ignoreInKeepalives("lease"), "rotated-key", "does not keep the lock"},
+	{"no-cleanup", skipReleases, "cancelled-as-granted", "does not become free"},
+}
+
+func changeKeys(r request, forward handler) (response, error) {
+	r.header.Set("Idempotency-Key", rand.Text())
+	return forward(r)
+}
+
+func skipReleases(r request, forward handler) (response, error) {
+	if r.is("release") {
+		return response{status: http.StatusOK, body: []byte("{}")}, nil
+	}
+	return forward(r)
+}
+
+func useFirstNodeToRenew(r request, forward handler) (response, error) {
+	if r.is("keepalive") {
+		r.node = 0
+	}
+	return forward(r)
+}
+
+var expiresIn = regexp.MustCompile(`"expires_in_ms":\d+`)
+
+func extendDeadlines(r request, forward handler) (response, error) {
+	out, err := forward(r)
+	out.body = expiresIn.ReplaceAll(out.body, fmt.Append(nil, `"expires_in_ms":`, longTTL.Milliseconds()))
+	return out, err
+}
+
+func ignoreInKeepalives(fields ...string) fault {
+	return func(r request, forward handler) (response, error) {
+		out, err := forward(r)
+		if r.is("keepalive") {
+			for _, field := range fields {
+				out.body = bytes.ReplaceAll(out.body, []byte(`"`+field+`":`), []byte(`"ignored":`))
+			}
+		}
+		return out, err
+	}
+}
+
+func (w wrongClient) requireFailure(t *testing.T, st stage, commandLine []string) {
+	sc := scenarios[slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == w.scenario })]
+	recorder := &failureRecorder{T: t}
+	var playing sync.WaitGroup
+	playing.Go(func() { st.play(recorder, sc, commandLine, w.flaw) })
+	playing.Wait()
+	if !strings.Contains(recorder.failure, w.want) {
+		t.Errorf("the scenario %s ends with the failure %q, want %q", w.scenario, recorder.failure, w.want)
+	}
+}
+
+// A failureRecorder ends the goroutine of a scenario at a fatal failure, without failing the test.
+type failureRecorder struct {
+	*testing.T
+	failure string
+}
+
+func (r *failureRecorder) Failed() bool { return r.failure != "" || r.T.Failed() }
+
+func (r *failureRecorder) Logf(format string, args ...any) {
+	if r.T.Failed() {
+		r.T.Logf(format, args...)
+	}
+}
+
+func (r *failureRecorder) Fatalf(format string, args ...any) {
+	r.failure = fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
