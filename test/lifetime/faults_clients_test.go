@@ -3,27 +3,37 @@ package lifetime
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/testing/adapter"
 )
 
 // temptation is how long a holder keeps a lock that a fault may have freed. Ordinary users ask for
 // each lock several times a second.
 const temptation = time.Second
 
-// pauseNginx cuts three holders off until others have their locks.
+// pauseNginx cuts a holder of each client off until others have their locks. There are more clients than locks, so they
+// take turns.
 func pauseNginx(w *world) {
-	r := route{"paused", w.nginx.addrs}
-	for i, u := range []user{w.goUser(r), w.pythonUser(r, false), w.runUser(r)} {
-		defer w.hold(u, w.locks[1+i]).release()
+	for clients := range slices.Chunk(adapter.Clients, len(w.locks[1:])) {
+		w.cutOffAtNginx(clients, w.locks[1:1+len(clients)])
+	}
+}
+
+func (w *world) cutOffAtNginx(clients []adapter.Client, locks []string) {
+	for i, c := range clients {
+		p := w.startProgram(c, route{"paused", w.nginx.addrs})
+		defer p.stop()
+		defer w.hold(p.user(), locks[i]).release()
 	}
 	w.signalNginx(syscall.SIGSTOP)
 	defer w.signalNginx(syscall.SIGCONT)
-	w.awaitGrants(w.locks[1:]...)
+	w.awaitGrants(locks...)
 }
 
 func (w *world) signalNginx(s syscall.Signal) {
@@ -52,14 +62,15 @@ func isolateConsulHolder(w *world) {
 // reusePythonLock enters one Lock object from a second thread, and again after its release. Each
 // attempt may fail, but one that succeeds is a grant like any other.
 func reusePythonLock(w *world) {
-	r, locks := route{"reused", w.nginx.addrs}, []string{pick(w.rng, w.locks)}
+	p, locks := w.startProgram(adapter.Python, route{"reused", w.nginx.addrs}), []string{pick(w.rng, w.locks)}
+	defer p.stop()
 	enterAgain := func() {
-		if h, ok := w.tryHold(w.pythonUser(r, true), locks); ok {
+		if h, ok := w.tryHold(p.reusingUser(), locks); ok {
 			time.Sleep(5 * checkInterval)
 			h.release()
 		}
 	}
-	first := w.hold(w.pythonUser(r, false), locks...)
+	first := w.hold(p.user(), locks...)
 	timer := time.AfterFunc(temptation, first.release) // the second thread may wait for the first
 	defer timer.Stop()
 	enterAgain()
@@ -69,16 +80,20 @@ func reusePythonLock(w *world) {
 
 // hintAtStranger makes the address of the leader that of another cluster.
 func hintAtStranger(w *world) {
+	r := route{"hinted", w.relay.route.addrs}
+	goProgram, runProgram := w.startProgram(adapter.Go, r), w.startProgram(adapter.Run, r)
+	defer goProgram.stop()
+	defer runProgram.stop()
 	w.relay.setHint(strings.TrimPrefix(w.stranger.URL, "http://"))
 	defer w.relay.setHint("")
 	// Only a client that has received the hint follows it, and only for the same namespace.
-	lock, u := pick(w.rng, w.locks), w.goUser(route{"hinted", w.relay.route.addrs})
+	lock, u := pick(w.rng, w.locks), goProgram.user()
 	w.hold(u, lock).release()
 	w.hold(u, lock).release()
 	// lockd run sends a second request only while it waits, and to release.
 	h := w.hold(u, lock)
 	defer h.release()
-	if second, ok := w.tryHold(w.runUser(route{"hinted", w.relay.route.addrs}), []string{lock}); ok {
+	if second, ok := w.tryHold(runProgram.user(), []string{lock}); ok {
 		second.release()
 	}
 }

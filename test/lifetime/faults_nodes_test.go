@@ -6,6 +6,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
 )
 
@@ -13,13 +14,22 @@ import (
 // hold their locks too briefly to be caught by a fault.
 func (w *world) holdThroughFault() (lock string, release func()) {
 	lock = pick(w.rng, w.locks[1:])
-	r := route{"holder", w.cluster.addrs(restPort)}
-	leases := w.newLeaseHolder(route{r.name, w.nginx.addrs}, pick(w.rng, w.locks))
-	h := w.hold(pick(w.rng, []user{w.goUser(r), w.pythonUser(r, false), w.runUser(r), leases.user()}), lock)
+	u, stop := w.startRandomHolder()
+	h := w.hold(u, lock)
 	return lock, func() {
 		h.release()
-		leases.close()
+		stop()
 	}
+}
+
+// startRandomHolder chooses one of lockd's clients, or a long-lived lease.
+func (w *world) startRandomHolder() (u user, stop func()) {
+	if i := w.rng.IntN(len(adapter.Clients) + 1); i < len(adapter.Clients) {
+		p := w.startProgram(adapter.Clients[i], route{"holder", w.cluster.addrs(restPort)})
+		return p.user(), p.stop
+	}
+	leases := w.newLeaseHolder(route{"holder", w.nginx.addrs}, pick(w.rng, w.locks))
+	return leases.user(), leases.close
 }
 
 func killLeader(w *world) {

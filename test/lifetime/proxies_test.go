@@ -50,7 +50,7 @@ func (w *world) startNginx() (route, *os.Process) {
 		fmt.Fprintf(&servers, "\t\tserver %s fail_timeout=1s;\n", node)
 	}
 	config := w.writeConfig("nginx.conf", fmt.Sprintf(nginxConfig, &servers, addr))
-	process := w.startServer(exec.Command("nginx", "-p", dir, "-c", config, "-e", "stderr"), "tcp", addr)
+	process := w.startServer(exec.Command("nginx", "-p", dir, "-c", config, "-e", "stderr"), addr)
 	return route{"nginx", []string{addr}}, process
 }
 
@@ -79,7 +79,7 @@ func (w *world) startHAProxy() (rest, consul route) {
 		return route{"haproxy", []string{addr}}
 	}
 	rest, consul = listen(restPort), listen(consulPort)
-	w.startServer(exec.Command("haproxy", "-db", "-f", w.writeConfig("haproxy.cfg", config)), "tcp", rest.addrs[0])
+	w.startServer(exec.Command("haproxy", "-db", "-f", w.writeConfig("haproxy.cfg", config)), rest.addrs[0])
 	return rest, consul
 }
 
@@ -92,7 +92,7 @@ func (w *world) writeConfig(name, text string) (path string) {
 }
 
 // startServer starts a process that runs until the end of the test, and waits until it listens.
-func (w *world) startServer(cmd *exec.Cmd, network, addr string) *os.Process {
+func (w *world) startServer(cmd *exec.Cmd, addr string) *os.Process {
 	name := cmd.Args[0]
 	output := w.createLog(name + ".log")
 	cmd.Stdout, cmd.Stderr = output, output
@@ -106,7 +106,7 @@ func (w *world) startServer(cmd *exec.Cmd, network, addr string) *os.Process {
 		w.logf("%s exited: %v", name, cmd.Wait())
 	})
 	w.await(name+" listens", func() bool {
-		conn, err := net.Dial(network, addr)
+		conn, err := net.Dial("tcp", addr)
 		return err == nil && conn.Close() == nil
 	})
 	return cmd.Process

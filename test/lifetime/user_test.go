@@ -14,12 +14,10 @@ const (
 	checkInterval = 20 * time.Millisecond
 )
 
+// A kind is an adapter.Client, or one of the constants below.
 type kind string
 
 const (
-	goKind     kind = "go"
-	pythonKind kind = "python"
-	runKind    kind = "run"
 	consulKind kind = "consul"
 	leaseKind  kind = "lease"
 )

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
 )
 
@@ -28,14 +29,12 @@ type world struct {
 
 	ctx        context.Context // cancelled at the end of the run
 	background sync.WaitGroup
-	closers    []func() error
 
 	cluster      *cluster
 	stranger     *proc.Node // a cluster of its own, of the current version
 	nginx        route
 	nginxProcess *os.Process
 	relay        *relay
-	pythonSocket string
 	backups      []string // paths, the oldest first
 
 	locks   []string
@@ -62,11 +61,6 @@ func newWorld(t *testing.T, seed uint64, release string) *world {
 	t.Cleanup(func() { // runs before the servers are stopped
 		cancel()
 		w.background.Wait()
-		for _, closeClient := range w.closers {
-			if err := closeClient(); err != nil {
-				w.logf("close a client: %v", err)
-			}
-		}
 	})
 	w.background.Go(func() { w.history.stalls.run(ctx) })
 	for i, u := range w.users {
@@ -108,17 +102,17 @@ func (w *world) createUsers() {
 	haproxy, consulHAProxy := w.startHAProxy()
 	w.nginx, w.nginxProcess = w.startNginx()
 	w.relay = w.startRelay()
-	w.pythonSocket = w.startPython()
+	program := func(c adapter.Client, r route) user { return w.startProgram(c, r).user() }
 	w.users = []user{
-		w.goUser(direct), w.goUser(w.nginx), w.goUser(w.relay.route),
-		w.pythonUser(haproxy, false), w.pythonUser(w.nginx, false), w.pythonUser(w.relay.route, false),
-		w.runUser(haproxy), w.runUser(w.relay.route),
+		program(adapter.Go, direct), program(adapter.Go, w.nginx), program(adapter.Go, w.relay.route),
+		program(adapter.Python, haproxy), program(adapter.Python, w.nginx), program(adapter.Python, w.relay.route),
+		program(adapter.Asyncio, direct), program(adapter.Asyncio, w.relay.route),
+		program(adapter.JavaScript, direct), program(adapter.JavaScript, w.relay.route),
+		program(adapter.Run, haproxy), program(adapter.Run, w.relay.route),
 		w.consulUser(route{"direct", w.cluster.addrs(consulPort)}), w.consulUser(consulHAProxy),
 		w.newLeaseHolder(haproxy, w.locks[1]).user(), w.newLeaseHolder(w.relay.route, w.locks[2]).user(),
 	}
 }
-
-func (w *world) closeAtEnd(closeClient func() error) { w.closers = append(w.closers, closeClient) }
 
 func (w *world) createDir() {
 	dir, err := os.MkdirTemp("", "lockd-lifetime-")
