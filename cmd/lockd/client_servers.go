@@ -85,6 +85,7 @@ func newClientServers(c Config, l clientListeners, e exposure, node *sharding.No
 			RestrictSources: e.restrictsClients(),
 			Quotas:          c.callerQuotas(l[0].maxConns),
 			CountRefusal:    func(q api.Quota) { m.CountQuotaRefusal(string(q)) },
+			ConsulNamespace: c.ConsulNamespace,
 		},
 	}, service)
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}

@@ -33,6 +33,8 @@ type Config struct {
 	Quotas          Quotas
 	// CountRefusal is called for each request that exceeds Quotas.
 	CountRefusal func(api.Quota)
+	// ConsulNamespace has the locks of the handler of ProtectConsul.
+	ConsulNamespace string
 }
 
 // Policies knows who may do what.
@@ -95,32 +97,4 @@ func (l serverErrorLog) Write(line []byte) (int, error) {
 		return len(line), nil
 	}
 	return l.Logger.Write(line)
-}
-
-// ProtectConsul returns a handler for Consul's API. It refuses the same sources, Hosts, Origins and tokens
-// as the REST API, and replies with refuse. The handler finds the caller with access.CallerOf. The
-// context of a request ends when its caller loses a rule. A new rule does not end it, because programs
-// give up a lock when they cannot watch its key.
-func (g *Guard) ProtectConsul(consul http.Handler, refuse func(http.ResponseWriter, *http.Request, *Caller, error)) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var c Caller
-		err := g.Admit(r)
-		if err == nil {
-			if token := r.Header.Get("X-Consul-Token"); token != "" && len(r.Header["Authorization"]) == 0 {
-				r.Header["Authorization"] = []string{"Bearer " + token}
-			}
-			err = g.Identify(r, &c)
-		}
-		if err != nil {
-			refuse(w, r, &c, err)
-			return
-		}
-		ctx, end := context.WithCancelCause(access.WithCaller(r.Context(), c.Caller))
-		defer end(nil)
-		for _, rule := range c.Rules { // the handler alone knows which of them the request needs
-			c.needs = append(c.needs, access.Need(rule))
-		}
-		defer g.Open(r.Context(), &c, false, end)()
-		consul.ServeHTTP(w, r.WithContext(ctx))
-	})
 }
