@@ -21,9 +21,11 @@ func TestCallersNeedRules(t *testing.T) {
 		rules   []string
 		allowed []string
 	}{
-		"no rules":          {nil, nil},
-		"another verb":      {[]string{"metrics"}, []string{"info", "renew", "destroy", "self"}},
-		"another lock":      {[]string{"lock:old/b"}, []string{"create", "register", "info", "renew", "destroy", "self"}},
+		"no rules":     {nil, nil},
+		"another verb": {[]string{"metrics"}, []string{"info", "renew", "destroy", "self"}},
+		"another lock": {[]string{"lock:old/b"}, []string{
+			"create", "register", "info", "renew", "destroy", "self",
+		}},
 		"another namespace": {[]string{"lock:new"}, []string{"info", "renew", "destroy", "self"}},
 		"read":              {[]string{"read:old"}, []string{"get", "info", "renew", "destroy", "self"}},
 		"lock": {[]string{"lock:old/a"}, []string{

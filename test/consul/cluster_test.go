@@ -1,6 +1,7 @@
-// Package consultest takes locks of lockd with the official Go client of Consul.
+// Package consultest takes locks of lockd with the official Go client of Consul and, with the build tag python, with
+// python-consul and tooz.
 //
-// It is a module of its own, so that lockd does not depend on that client.
+// It is a module of its own, so that lockd does not depend on the Go client.
 package consultest
 
 import (

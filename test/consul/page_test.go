@@ -25,7 +25,7 @@ func TestPage(t *testing.T) {
 	shell.Script(strings.TrimSpace(shell.Rewrite(blocks[0].Text())) + " &")
 	shell.Script("until lockd health; do kill -0 $!; sleep 0.1; done")
 	shell.Script(consulStandIn)
-	n := &node{consulAddr: strings.TrimSpace(shell.Run(blocks[1:]...))}
+	n := &node{consulAddr: strings.TrimSpace(shell.Run(blocks[1]))}
 
 	lock := newLock(t, n.client(t), api.LockOptions{Key: "nightly/.lock"})
 	take(t, lock)
