@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -108,7 +107,7 @@ func lookupIP(ctx context.Context, host string) ([]netip.Addr, error) {
 // sortIPs puts IPv4 first, so that neighbors in the list are different machines even if each has two addresses.
 func sortIPs(addrs []netip.Addr) []string {
 	addrs = slices.Clone(addrs)
-	slices.SortStableFunc(addrs, func(a, b netip.Addr) int { return cmp.Compare(a.Unmap().BitLen(), b.Unmap().BitLen()) })
+	slices.SortStableFunc(addrs, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
 	var ips []string
 	for _, addr := range addrs {
 		if ip := addr.Unmap().String(); !slices.Contains(ips, ip) {

@@ -176,7 +176,8 @@ func (c *Client) releaseByBody(ctx context.Context, name api.LockName, lease str
 	if err := c.sendUntilAnswered(ctx, r, callTimeout, &result); err != nil || len(result.NotHeld) == 0 {
 		return err
 	}
-	return &Error{api.Problem{Status: http.StatusConflict, Code: api.NotHolder, Detail: "the lease does not hold the lock"}}
+	const detail = "the lease does not hold the lock"
+	return &Error{api.Problem{Status: http.StatusConflict, Code: api.NotHolder, Detail: detail}}
 }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that

@@ -33,7 +33,8 @@ func TestCAFileIsReadAgain(t *testing.T) {
 		file      string
 		isTrusted bool
 	}{
-		{"", false}, {wrong, false}, {right, true}, {"", true}, {wrong, false}, {encodeUTF16(binary.LittleEndian, right), true},
+		{"", false}, {wrong, false}, {right, true}, {"", true}, {wrong, false},
+		{encodeUTF16(binary.LittleEndian, right), true},
 	} {
 		if err := os.WriteFile(c.Credentials.CACertFile, []byte(step.file), 0o600); err != nil {
 			t.Fatal(err)
