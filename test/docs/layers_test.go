@@ -19,10 +19,10 @@ var layers = [][]string{
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
 	{"httpapi/guard", "sharding/ring"},
-	{"client", "consensus", "metrics"},
+	{"client", "cmd/lockd/cli", "consensus", "metrics"},
 	{"consensus/storage", "consensus/transport"},
 	{
-		"api", "client/fence", "client/python", "cmd/lockd/cli", "cmd/lockd/datadir", "internal/access", "internal/audit",
+		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 }
