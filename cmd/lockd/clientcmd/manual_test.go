@@ -29,7 +29,7 @@ func TestGeneratedClientVariables(t *testing.T) {
 		rows = append(rows, []string{"`" + cli.EnvVariable(flag) + "`", "the default for `--" + flag + "`"})
 	}
 	rows = append(rows,
-		[]string{"`LOCKD_TOKEN`", "an access token; ignored unless it starts with `lockd_`"},
+		[]string{"`LOCKD_TOKEN`", "an access token; ignored if it is the fencing token of an outer `lockd run`"},
 		[]string{"`" + leaseVariable + "`", "the lease for `lockd keepalive` and `lockd release`"},
 		[]string{"`" + cli.EnvVariable("data-dir") + "`", "the local node's data directory"})
 	manual.Generated(t, referencePage, "variables", manual.Table(rows...))
