@@ -21,6 +21,7 @@ import asyncio
 import concurrent.futures
 import functools
 import logging
+import os
 import sys
 import threading
 import weakref
@@ -124,14 +125,14 @@ class Client:
         """
         with self._mutex:
             self._is_closed = True
-            blocks = list(self._blocks)
+            blocks = [block for block in self._blocks if block.pid == os.getpid()]  # a fork copies no workers
         for block in blocks:
             block.close()
 
         def finish() -> None:
             # Closing the blocking client releases its locks, which must not happen while a block is still running.
             for block in blocks:
-                block.worker.join()
+                block.worker_done.wait()
             self._blocking.close()
 
         closed = _run_in_thread(finish)
@@ -161,7 +162,7 @@ class Client:
     def _start(self, block: _Block) -> None:
         with self._mutex:
             self._check_open()
-            block.worker.start()
+            block.start_worker()
             self._blocks.add(block)
 
     def _forget(self, block: _Block) -> None:
@@ -215,7 +216,8 @@ class _Block:
         self._acquire = functools.partial(client._blocking._lock, names, wait, shared, limit, permits)
         self._cancellation = lockd._Cancellation()
         self._leaving = threading.Event()
-        self.worker = lockd._Thread(target=self._hold, daemon=True)
+        self.worker_done = threading.Event()
+        self.pid = os.getpid()
         # The worker writes these before it notifies the task.
         self._lock: lockd.Lock | None = None
         self.error: Exception | None = None  # of the acquisition or the release
@@ -258,6 +260,9 @@ class _Block:
         if self.error and (error is None or is_only_canceller and isinstance(error, asyncio.CancelledError)):
             raise self.error from error
 
+    def start_worker(self) -> None:
+        _starter.start(self._hold, self._finish)
+
     def close(self) -> None:
         """Cancel the wait or the block. Any thread may call this."""
         self._cancellation.cancel()
@@ -294,11 +299,16 @@ class _Block:
             self._leaving.wait()
             _release(self._lock)
         except Exception as e:
-            self.error = e
-        finally:
-            self._client._forget(self)
-            self._call_in_loop(self._finished.set)
-            self._call_in_loop(self._wait_over.set)
+            self._finish(e)
+        else:
+            self._finish(None)
+
+    def _finish(self, error: Exception | None) -> None:
+        self.error = error
+        self._client._forget(self)
+        self._call_in_loop(self._finished.set)
+        self._call_in_loop(self._wait_over.set)
+        self.worker_done.set()
 
     def _call_in_loop(self, callback: Callable[[], None]) -> None:
         try:
@@ -328,8 +338,50 @@ def _run_in_thread(call: Callable[[], _T]) -> asyncio.Future[_T]:
         except Exception as e:
             future.set_exception(e)
 
-    lockd._Thread(target=run, daemon=True).start()
+    _starter.start(run, future.set_exception)
     return asyncio.wrap_future(future)
+
+
+class _Starter:
+    """Starts threads on behalf of event loops.
+
+    Thread.start waits until the new thread runs. If a loop did that for a few hundred tasks in a row, it would be
+    blocked for seconds on a busy machine. This way it waits only for the starter's thread, which exits when it is idle.
+    """
+
+    def __init__(self) -> None:
+        self._reset()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._reset)
+
+    def _reset(self) -> None:
+        self._mutex = threading.Lock()
+        self._pending: list[tuple[Callable[[], None], Callable[[Exception], None]]] = []
+        self._is_running = False
+
+    def start(self, target: Callable[[], None], on_failure: Callable[[Exception], None]) -> None:
+        """Run target in a new thread. If the system allows no more threads, raise or call on_failure."""
+        with self._mutex:
+            if not self._is_running:
+                lockd._Thread(target=self._run, daemon=True).start()
+                self._is_running = True
+            self._pending.append((target, on_failure))
+
+    def _run(self) -> None:
+        while True:
+            with self._mutex:
+                batch, self._pending = self._pending, []
+                if not batch:
+                    self._is_running = False
+                    return
+            for target, on_failure in batch:
+                try:
+                    lockd._Thread(target=target, daemon=True).start()
+                except RuntimeError as e:
+                    on_failure(e)
+
+
+_starter = _Starter()
 
 
 if sys.version_info >= (3, 11):
