@@ -33,12 +33,15 @@ lint:
 		(cd $$module && go mod tidy -diff && go vet -tags $(TAGS) ./... && "$$staticcheck" -tags $(TAGS) ./...) || exit 1; \
 	done
 
+# All Python files except lockd.py, whose stub is checked in its place. Tests need no types.
+PYTHON_FILES = $(shell find $(wildcard */) -name '*.py' ! -path client/python/lockd.py -o -name '*.pyi')
+PYTHON_SOURCE = $(foreach file,$(filter-out %_test.py,$(PYTHON_FILES)),$(if $(findstring /testdata/,$(file)),,$(file)))
+
 # The linters are Debian's.
 lint-scripts:
 	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh
-	/usr/bin/flake8 --max-line-length 120 internal/testing/adapter/*.py test/consul/testdata
-	MYPYPATH=client/python /usr/bin/mypy --strict --allow-untyped-calls --follow-imports silent \
-		--cache-dir /dev/null internal/testing/adapter/*.py
+	/usr/bin/flake8 --max-line-length 120 $(PYTHON_FILES)
+	/usr/bin/mypy --strict --python-version 3.8 --cache-dir /dev/null $(PYTHON_SOURCE)
 
 ci:
 	.ci/run $(STEPS)
