@@ -1,4 +1,4 @@
-// The public API. The source is checked against these declarations, in src/index.js and through its annotations.
+// The public API. The source is checked against these declarations.
 
 export interface ClientOptions {
   /**
@@ -12,7 +12,7 @@ export interface ClientOptions {
   ttlMs?: number;
   /** The access token. Default: LOCKD_TOKEN. */
   token?: string;
-  /** A file with the access token, which may be replaced at any time. Default: LOCKD_TOKEN_FILE, unless `token` is set. */
+  /** A file with the access token, which may change at any time. Default: LOCKD_TOKEN_FILE, unless `token` is set. */
   tokenFile?: string;
   /** A PEM file with the CA of the nodes. Default: LOCKD_CACERT, or else Node's CAs. */
   caFile?: string;
@@ -35,7 +35,7 @@ export type Lookup = (
 ) => void;
 
 export interface RequestOptions {
-  /** Cancels the wait: the request rejects with the signal's reason. It has no effect once the callback has started. */
+  /** Cancels the wait: the request rejects with the signal's reason. It has no effect once the callback runs. */
   signal?: AbortSignal;
   /** Default: "exclusive". */
   mode?: "exclusive" | "shared";
@@ -87,6 +87,8 @@ export interface Holder {
   acquired_at: string;
   metadata?: Record<string, string>;
   expires_in_ms?: number;
+  /** The time since the holder's last sign of life. */
+  heard_ms?: number;
 }
 
 export interface Waiter {
@@ -130,8 +132,8 @@ export class Client {
   constructor(options?: ClientOptions);
 
   /**
-   * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the callback
-   * did, but rejects with a LockLostError if the lock was not held to the end.
+   * Waits for the lock, runs the callback, and releases the lock after the callback has settled. Settles as the
+   * callback did, but rejects with a LockLostError if the lock was not held to the end.
    */
   request<T>(names: Names, callback: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(

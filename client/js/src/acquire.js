@@ -195,7 +195,8 @@ class Acquisition {
     }
     // A proxy may end each request after a while. The next one must follow immediately to keep the place.
     this.failuresInRow = hasWaited ? 1 : this.failuresInRow + 1;
-    this.sendAfter(pauseAfter(this.failuresInRow, this.nodes.size, this.closedResponses > 0 ? 0 : failure.retryAfterMs));
+    const retryAfterMs = this.closedResponses > 0 ? 0 : failure.retryAfterMs;
+    this.sendAfter(pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs));
   }
 
   /**

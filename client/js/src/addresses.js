@@ -2,7 +2,7 @@
 
 const net = require("node:net");
 const querystring = require("node:querystring");
-const { clean, optionOrVariable } = require("./settings");
+const { clean } = require("./settings");
 
 const DEFAULT_ADDRESS = "127.0.0.1:8080";
 
@@ -23,8 +23,8 @@ const DEFAULT_ADDRESS = "127.0.0.1:8080";
  */
 function parseAddresses(addrs) {
   if (addrs === undefined) {
-    const variable = optionOrVariable(undefined, "addrs", "LOCKD_ADDR");
-    return parseList(splitList(variable && clean(variable.value) ? variable.value : DEFAULT_ADDRESS), "LOCKD_ADDR");
+    const variable = process.env.LOCKD_ADDR || "";
+    return parseList(splitList(clean(variable) === "" ? DEFAULT_ADDRESS : variable), "LOCKD_ADDR");
   }
   return parseList(typeof addrs === "string" ? splitList(addrs) : addrs, "the option addrs");
 }
@@ -93,7 +93,8 @@ function parseAddress(text) {
  * @returns {boolean}
  */
 function isConfidential({ isTLS, hostname }) {
-  return isTLS || hostname === "localhost" || hostname === "::1" || (net.isIPv4(hostname) && hostname.startsWith("127."));
+  const isLoopback = net.isIPv4(hostname) ? hostname.startsWith("127.") : ["localhost", "::1"].includes(hostname);
+  return isTLS || isLoopback;
 }
 
 module.exports = { parseAddresses, isConfidential };

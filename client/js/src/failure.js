@@ -74,7 +74,8 @@ function describeHolders({ holders = [], holders_count: count = holders.length, 
   if (holders.length === 0) {
     return closedForMs ? `closed by a lock-delay for ${closedForMs} ms` : "others came first";
   }
-  return `held by ${JSON.stringify(holders[0].owner || holders[0].lease_id)}${count > 1 ? ` and ${count - 1} more` : ""}`;
+  const first = JSON.stringify(holders[0].owner || holders[0].lease_id);
+  return count > 1 ? `held by ${first} and ${count - 1} more` : `held by ${first}`;
 }
 
 /**

@@ -37,7 +37,7 @@ async function lead(session, name, metadata, callback, signal) {
 }
 
 /**
- * Reports whether an error only says that the signal has aborted. Node's APIs throw an AbortError in place of the reason.
+ * Reports whether an error only says that the signal has aborted. Node's APIs wrap the reason in an AbortError.
  * @param {AbortSignal} signal
  * @param {unknown} error
  * @returns {boolean}

@@ -6,11 +6,13 @@ const { FailureLog } = require("./failure");
 const { sendUntilServed } = require("./retry");
 const { withTimeout } = require("./signals");
 
-const RELEASE_TIMEOUT_MS = 10000;
+// Between these bounds, a release is retried until the lease is about to expire anyway.
+const MIN_TIMEOUT_MS = 1000;
+const MAX_TIMEOUT_MS = 10000;
 
 /**
- * Releases a grant, and marks it as lost if the cluster had already ended it. The key makes a retry succeed if the first
- * response is lost.
+ * Releases a grant, and marks it as lost if the cluster had already ended it. The key makes a retry succeed if the
+ * first response is lost.
  * @param {import("./transport").Transport} transport
  * @param {import("./grant").Grant} grant
  * @returns {Promise<import("./errors").LockdError | null>} why the release is unconfirmed; the lease then expires
@@ -20,8 +22,9 @@ async function release(transport, grant) {
     return null;
   }
   const action = `release ${grant.want.names.join(", ")}`;
-  const request = { path: "/v1/multilock/release", key: randomUUID(), body: { lease: grant.lease, locks: grant.locks } };
-  const timeoutMs = Math.min(Math.max(grant.deadline - now(), 1000), RELEASE_TIMEOUT_MS);
+  const { lease, locks } = grant;
+  const request = { path: "/v1/multilock/release", key: randomUUID(), body: { lease, locks } };
+  const timeoutMs = Math.min(Math.max(grant.deadline - now(), MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
   const outcome = await withTimeout(timeoutMs, null, (signal) => sendUntilServed(transport, request, signal));
   if (outcome instanceof FailureLog) {
     return outcome.toError(action);

@@ -27,6 +27,20 @@ class Lane {
     /** @type {Node | null} Null stands for the client's current node. */
     this.node = null;
   }
+
+  /** @returns {AbortSignal} */
+  beginRequest() {
+    this.request = new AbortController();
+    return this.request.signal;
+  }
+
+  /** Cancels the open request, if there is one. */
+  endRequest() {
+    if (this.request) {
+      this.request.abort();
+    }
+    this.request = null;
+  }
 }
 
 /**
@@ -65,11 +79,8 @@ class Renewer {
     }
     clearTimeout(this.timer);
     this.stepAt = Infinity;
-    for (const { request } of [this.healthy, this.failing]) {
-      if (request) {
-        request.abort();
-      }
-    }
+    this.healthy.endRequest();
+    this.failing.endRequest();
     this.healthy = new Lane();
     this.failing = new Lane();
   }
@@ -138,13 +149,12 @@ class Renewer {
     const node = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
     const request = { path: "/v1/leases/keepalive", body: { leases: batch.map((grant) => grant.lease) } };
     const timeoutMs = Math.min(this.ttlMs / 6, CALL_TIMEOUT_MS);
-    lane.request = new AbortController();
-    const { signal } = lane.request;
+    const signal = lane.beginRequest();
     const { sentAt, failure, body: { results } } = await this.transport.send(node, request, timeoutMs, signal);
     if (signal.aborted) {
       return;
     }
-    lane.request = null;
+    lane.endRequest();
     if (Array.isArray(results) && results.length === batch.length && results.every(isObject)) {
       const failed = batch.filter((grant, i) => !applyResult(grant, node, sentAt, results[i]));
       this.planRetries(lane, node, failed.length, batch.length);

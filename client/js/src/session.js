@@ -18,6 +18,7 @@ const { Transport } = require("./transport");
 /** @typedef {import("./grant").Grant} Grant */
 
 const DEFAULT_TTL_MS = 30000;
+const SLOW_CLOSE_MS = 10000;
 
 /** The state of one Client, from its construction to close(). */
 class Session {
@@ -145,9 +146,17 @@ class Session {
 
   /** @private */
   async drain() {
+    const timer = setTimeout(() => {
+      const names = [...this.renewer.grants].flatMap((grant) => grant.want.names).join(", ");
+      if (names !== "") {
+        const advice = "a callback should return when lock.signal aborts, and must not await close()";
+        this.warn(new LockdError(`close() still waits for the callbacks of ${names}: ${advice}`));
+      }
+    }, SLOW_CLOSE_MS).unref();
     while (this.tasks.size > 0) {
       await Promise.all(this.tasks);
     }
+    clearTimeout(timer);
     this.transport.close();
   }
 }

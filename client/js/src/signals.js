@@ -39,21 +39,47 @@ async function withTimeout(ms, parent, work) {
 }
 
 /**
+ * All links to a signal share one listener, because Node warns of a leak when a signal has more than ten.
+ * @type {WeakMap<AbortSignal, {controllers: Set<AbortController>, listener: () => void}>}
+ */
+const links = new WeakMap();
+
+/**
  * Aborts the controller when the signal aborts.
  * @param {AbortSignal | null | undefined} signal
  * @param {AbortController} controller
- * @returns {() => void} removes the listener, which a long-lived signal would otherwise keep
+ * @returns {() => void} removes the link, which a long-lived signal would otherwise keep; call it at most once
  */
 function link(signal, controller) {
   if (!signal) {
     return () => {};
   }
-  const abort = () => controller.abort(signal.reason);
   if (signal.aborted) {
-    abort();
+    controller.abort(signal.reason);
+    return () => {};
   }
-  signal.addEventListener("abort", abort);
-  return () => signal.removeEventListener("abort", abort);
+  const { controllers, listener } = links.get(signal) || addListener(signal);
+  controllers.add(controller);
+  return () => {
+    controllers.delete(controller);
+    if (controllers.size === 0) {
+      signal.removeEventListener("abort", listener);
+      links.delete(signal);
+    }
+  };
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {{controllers: Set<AbortController>, listener: () => void}}
+ */
+function addListener(signal) {
+  /** @type {Set<AbortController>} */
+  const controllers = new Set();
+  const listener = () => controllers.forEach((controller) => controller.abort(signal.reason));
+  signal.addEventListener("abort", listener);
+  links.set(signal, { controllers, listener });
+  return { controllers, listener };
 }
 
 module.exports = { sleep, withTimeout, link };

@@ -15,8 +15,8 @@ const PLACE_TIMEOUT_MS = 1500;
 /**
  * Cleans up after a wait whose connections were closed: the locks may have been granted at that very moment.
  *
- * The same key without a wait gets lock_held if there is neither a grant nor a waiter, and idempotency_mismatch if there
- * is one. In that case the original request returns the grant, or is closed again so that the waiter leaves the queue.
+ * The same key without a wait gets lock_held if there is neither a grant nor a waiter, and idempotency_mismatch if
+ * there is one. Then the original request returns the grant, or is closed again so that the waiter leaves the queue.
  * @param {import("./transport").Transport} transport
  * @param {import("./grant").Want} want
  * @param {import("./transport").Request} original

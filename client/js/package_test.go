@@ -1,0 +1,83 @@
+//go:build tools
+
+package js_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"lockd/client/lockdtest"
+	"lockd/internal/testing/manual"
+)
+
+// pagePrelude has the functions that the examples of the page call.
+const pagePrelude = `
+const createReport = async () => "report";
+const save = (report, token) => console.log("saved", report, token);
+const cleanUp = () => console.log("cleaned up");
+const readConfig = (lock) => console.log("read", lock.mode);
+const fetchIssues = (lock) => console.log("fetched", lock.mode);
+const transfer = (amount, tokens) => console.log("transferred", amount, tokens.length);
+const schedule = (token, signal) => new Promise((resolve) => {
+  signal.addEventListener("abort", resolve);
+  process.kill(process.pid, "SIGTERM");
+});
+`
+
+// The commands of the page install the package offline, in a project outside the checkout.
+func TestInstalledPackage(t *testing.T) {
+	t.Parallel()
+	shell := manual.NewShell(t, "/bin/false", // the page does not run lockd
+		"CHECKOUT="+manual.Root(t), "npm_config_cache="+t.TempDir(), "npm_config_offline=true",
+		"npm_config_audit=false", "npm_config_update_notifier=false")
+	write := func(name, text string) {
+		if err := os.WriteFile(filepath.Join(shell.Dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("package.json", `{"private": true}`)
+	examples := pagePrelude
+	for _, b := range manual.Blocks(t, "docs/javascript.md", "") {
+		if b.IsShell() {
+			shell.Run(b)
+		} else {
+			examples += b.Text()
+		}
+	}
+	node := lockdtest.Start(t)
+	env := []string{"LOCKD_ADDR=" + node.Addr()}
+
+	t.Run("the examples run", func(t *testing.T) {
+		write("page.mjs", examples)
+		const rest = "read shared\nfetched permit\ntransferred 100 2\nthe leader is page.mjs on "
+		got := run(t, shell.Dir, env, "node", "page.mjs")
+		if want := "saved report 1\ncleaned up\ncleaned up\n" + rest; !strings.HasPrefix(got, want) {
+			t.Errorf("got %q, want the prefix %q", got, want)
+		}
+		node.Take("jobs/cleanup")
+		got = run(t, shell.Dir, env, "node", "page.mjs")
+		if want := "\nheld by lockdtest.Take\n" + rest; !strings.Contains(got, want) || strings.Contains(got, "cleaned") {
+			t.Errorf("got %q, want %q and no cleanup", got, want)
+		}
+	})
+	t.Run("require and import give the same classes", func(t *testing.T) {
+		got := run(t, shell.Dir, env, "node", "-e", `
+const required = require("lockd");
+new required.Client().request("installed/lock", async (lock) => {
+  const imported = await import("lockd");
+  console.log(lock.name, Object.keys(required).filter((name) => imported[name] === required[name]).join());
+});`)
+		if want := "installed/lock Client,LockdError,LockHeldError,LockLostError,ClientClosedError\n"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+	t.Run("the types work in both kinds of module", func(t *testing.T) {
+		usage := manual.Read(t, "client/js/testdata/usage.ts")
+		write("usage.mts", usage)
+		write("usage.cts", usage)
+		run(t, shell.Dir, nil, "tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--target", "es2020",
+			"--module", "node16", "usage.mts", "usage.cts")
+	})
+}

@@ -1,0 +1,21 @@
+// What a user's compiler must accept and refuse. It has the installed declarations, and no types of Node.
+import { Client, Lock, LockHeldError, LockdError } from "lockd";
+
+export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<void> {
+  const client = new Client({ addrs: ["a:1", "b:1"], ttlMs: 5000, onWarning: (warning) => warning.code });
+  const token: number = await client.request("a/b", async (lock) => lock.token);
+  const tokens: readonly number[] = await client.request(["a", "b"], { signal, mode: "shared" }, (lock) => lock.tokens);
+  const maybe: Lock | null = await client.request("a/b", { ifAvailable: true }, (lock) => lock);
+  const owner: string = (await client.state("a/b")).holders[0].owner;
+  const error: LockdError = new LockHeldError([token, tokens, maybe, owner].join());
+  await client.lead("a/b", { signal }, (lock) => lock.signal.reason === error);
+
+  // @ts-expect-error: the lock may be null
+  await client.request("a/b", { ifAvailable: true }, (lock) => lock.token);
+  // @ts-expect-error: the lock may be null
+  await client.request("a/b", { ifAvailable }, (lock) => lock.token);
+  // @ts-expect-error: there is no such mode
+  await client.request("a/b", { mode: "read" }, () => {});
+  // @ts-expect-error: the result is a number
+  const text: string = await client.request("a/b", (lock) => lock.token);
+}
