@@ -23,6 +23,7 @@ save = lambda report, fence: say("saved", fence > 0)
 fetch_issues = lambda: say("fetched")
 transfer = lambda sender, receiver, amount: say("transferred", amount)
 clean_up = lambda: say("cleaned up")
+start_due_jobs = lambda fence: (say("scheduled"), client.close())
 `
 	for _, b := range manual.Blocks(t, "docs/python.md", "") {
 		if !b.IsShell() {
@@ -32,10 +33,11 @@ clean_up = lambda: say("cleaned up")
 		}
 	}
 	p := n.start(t, source)
-	p.want("saved True", "fetched", "transferred 100", "cleaned up")
+	p.want("saved True", "saved True", "fetched", "transferred 100", "cleaned up", "False [] 0", "scheduled")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
-	p.want("saved True", "fetched", "transferred 100", "held by lockdtest.Take")
+	p.want("saved True", "saved True", "fetched", "transferred 100", "held by lockdtest.Take")
+	p.want("True ['lockdtest.Take'] 0", "scheduled")
 	p.wantEnd()
 }
