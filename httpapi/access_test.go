@@ -155,7 +155,7 @@ func TestEveryRouteRefusesEveryWrongCaller(t *testing.T) {
 }
 
 // Clients of Consul's API prove who they are as those of the REST API do, or with Consul's own
-// header. A token in the URL does not count.
+// header.
 func TestConsulServerIdentifiesItsCallers(t *testing.T) {
 	ci, token := tokenFor(1, "ci", "lock")
 	late, expired := tokenFor(2, "late", "lock")
