@@ -1,12 +1,16 @@
 package main
 
 import (
-	"slices"
+	"bytes"
+	"context"
+	"io"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
 
+	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
 )
 
@@ -31,7 +35,10 @@ func TestZeroNeverMeansNotGiven(t *testing.T) {
 	t.Setenv("LOCKD_ADDR", proc.RefusingAddress(t))
 	t.Setenv("LOCKD_LISTEN", proc.RefusingAddress(t))
 	t.Setenv("LOCKD_PEER_LISTEN", proc.RefusingAddress(t))
-	notNumeric := []string{"bool", "string", "stringSlice", "stringToString", "intSlice", "nodes", "func"}
+	// A command that wrongly accepts 0 must neither wait nor send a request.
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	numeric := regexp.MustCompile(`^(duration|size|u?int\d*|float\d+)$`)
 	unused := len(zeroMeanings)
 	for _, cmd := range withSubcommands(completeProgram()) {
 		command := strings.TrimPrefix(cmd.CommandPath(), "lockd ")
@@ -40,14 +47,15 @@ func TestZeroNeverMeansNotGiven(t *testing.T) {
 				unused--
 				return
 			}
-			if slices.Contains(notNumeric, f.Value.Type()) || strings.Contains(f.Usage, "; 0: ") {
+			if !numeric.MatchString(f.Value.Type()) || strings.Contains(f.Usage, "; 0: ") {
 				return
 			}
 			args := strings.Fields(command + " --" + f.Name + "=0 " + zeroOperands[command])
-			_, _, stderr := lockd(t, args...)
-			message, _, isUsageError := strings.Cut(stderr, "usage: ")
+			var stderr bytes.Buffer
+			cli.Run(ctx, program(), args, io.Discard, &stderr)
+			message, _, isUsageError := strings.Cut(stderr.String(), "usage: ")
 			if !isUsageError || !strings.Contains(message, f.Name) {
-				t.Errorf("%s: 0 is neither refused nor explained; see cli.RefuseZero\n%s", args, stderr)
+				t.Errorf("%s: 0 is neither refused nor explained; see cli.RefuseZero\n%s", args, &stderr)
 			}
 		})
 	}
