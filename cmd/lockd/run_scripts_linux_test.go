@@ -105,6 +105,9 @@ func TestNestedRuns(t *testing.T) {
 		"a hold":            {`lockd run $a -- lockd run --hold 1h $a -- true; echo $?`, "75", "--hold"},
 		"a lease from a script": {`LOCKD_LEASE=$(lockd acquire --ttl 1h $a) lockd run $a -- true; echo $?`,
 			"75", "renews"},
+		"a lease in quotes": {`LOCKD_LEASE=\"$(lockd acquire --ttl 1h $a)\" lockd run $a -- true; echo $?`,
+			"75", "renews"},
+		"text that is no lease": {`LOCKD_LEASE="no lease" lockd run $a -- echo ran`, "ran", ""},
 		"another cluster": {`lockd run $a -- lockd run --addr $OTHER $a -- \
 			env -u LOCKD_LEASE lockd run -n $a -- true; echo $?`, "75", "held by"},
 		"a lost lock": {`lockd run --ttl 1h $a -- sh -c 'lockd take --now --reason test $a >/dev/null

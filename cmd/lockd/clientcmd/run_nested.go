@@ -49,7 +49,9 @@ func inheritedRuns() ([]outerRun, error) {
 	if text := os.Getenv(outerRunsVariable); text != "" && json.Unmarshal([]byte(text), &runs) != nil {
 		return nil, fmt.Errorf("%s is not as lockd run has set it; unset it", outerRunsVariable)
 	}
-	if !slices.ContainsFunc(runs, func(r outerRun) bool { return leaseID(r.Lease) == leaseID(lease) }) {
+	lease, err := client.ParseLease(lease)
+	isLease := err == nil // other text holds no lock, and lockd run replaces it
+	if isLease && !slices.ContainsFunc(runs, func(r outerRun) bool { return leaseID(r.Lease) == leaseID(lease) }) {
 		runs = append(runs, outerRun{Lease: lease})
 	}
 	return runs, nil
