@@ -70,7 +70,10 @@ async function forceRelease(name) {
 async function listen(t, handler, port = 0, host = "127.0.0.1") {
   const server = http.createServer(handler).listen(port, host);
   await once(server, "listening");
-  t.after(() => server.close().closeAllConnections());
+  t.after(() => {
+    server.close();
+    server.closeAllConnections();
+  });
   return `${host}:${server.address().port}`;
 }
 
