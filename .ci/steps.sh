@@ -60,7 +60,8 @@ install_tools() {
   for tool in protoc:protobuf-compiler promtool:prometheus make:make curl:curl openssl:openssl python3:python3 \
     man:man-db zsh:zsh fish:fish ip:iproute2 sqlite3:sqlite3 systemd-analyze:systemd systemd-nspawn:systemd-container \
     mmdebstrap:mmdebstrap chromium:chromium nginx:nginx haproxy:haproxy /usr/bin/flake8:flake8 /usr/bin/mypy:mypy \
-    jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose; do
+    jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose node:nodejs npm:npm \
+    /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   for tool in consul tooz; do
@@ -71,6 +72,7 @@ install_tools() {
     apt-get update -qq || return 1
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null || return 1
   fi
+  unpack_node_types || return 1
   unpack_package python3-consul2 # tooz needs it, but it conflicts with python3-consul
 }
 
@@ -79,6 +81,18 @@ unpack_package() {
   [ ! -d "/opt/$1" ] || return 0
   printf 'unpacking %s\n' "$1"
   apt-get update -qq && (cd "$logs" && apt-get download -qq "$1") && dpkg-deb --extract "$logs/$1"_*.deb "/opt/$1"
+}
+
+# unpack_node_types puts the types of Node's API under /opt/node-types, unless they are there. Only Debian's own nodejs
+# package has them, and it cannot be installed beside a nodejs from elsewhere.
+unpack_node_types() {
+  local version
+  [ ! -d /opt/node-types/node ] || return 0
+  printf 'unpacking the types of Node\n'
+  apt-get update -qq || return 1
+  version=$(apt-cache madison nodejs | awk '$3 ~ /dfsg/ { print $3; exit }')
+  (cd "$logs" && apt-get download -qq "nodejs=$version" && dpkg-deb --extract nodejs_*.deb nodejs) || return 1
+  mkdir -p /opt/node-types && cp -r "$logs/nodejs/usr/share/nodejs/@types/node" /opt/node-types/
 }
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
