@@ -10,7 +10,7 @@ import (
 func (s *Server) getAgent(w http.ResponseWriter, r *http.Request, _ string) error {
 	return replyJSON(w, map[string]any{
 		"Config": map[string]any{
-			"Datacenter": datacenter, "NodeName": s.cfg.NodeName, "Server": true, "Version": s.cfg.Version,
+			"Datacenter": s.cfg.Datacenter, "NodeName": s.cfg.NodeName, "Server": true, "Version": s.cfg.Version,
 		},
 		"Member": map[string]any{"Name": s.cfg.NodeName, "Addr": localIP(r)},
 	})
@@ -44,7 +44,7 @@ func (s *Server) registerNode(w http.ResponseWriter, r *http.Request, _ string) 
 	if err := decodeBody(w, r, &req); err != nil {
 		return err
 	}
-	if err := datacenterSelector.check("field Datacenter", req.Datacenter); err != nil {
+	if err := s.datacenterSelector().check("field Datacenter", req.Datacenter); err != nil {
 		return err
 	}
 	if err := req.selectorFields.check(); err != nil {

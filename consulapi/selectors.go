@@ -7,8 +7,8 @@ import (
 
 // Consul's default names for the one set of keys that lockd has.
 const (
-	datacenter  = "dc1"
-	defaultName = "default" // of the namespace and of the partition
+	DefaultDatacenter = "dc1"
+	defaultName       = "default" // of the namespace and of the partition
 )
 
 // A selector is a dimension in which Consul keeps separate sets of keys and sessions. Ignoring one would make
@@ -22,9 +22,12 @@ type selector struct {
 	header string   // "" if there is none
 }
 
+func (s *Server) datacenterSelector() selector {
+	return selector{noun: "datacenter", only: s.cfg.Datacenter, params: []string{"dc", "datacenter"}}
+}
+
 var (
-	datacenterSelector = selector{noun: "datacenter", only: datacenter, params: []string{"dc", "datacenter"}}
-	namespaceSelector  = selector{
+	namespaceSelector = selector{
 		noun: "Consul Enterprise namespace", only: defaultName,
 		params: []string{"ns", "namespace"}, header: "X-Consul-Namespace",
 	}
@@ -46,15 +49,15 @@ func (s selector) check(source string, values ...string) error {
 }
 
 // checkSelectors refuses a request whose parameters or headers select another set of keys.
-func checkSelectors(r *http.Request) error {
+func (s *Server) checkSelectors(r *http.Request) error {
 	query := r.URL.Query()
-	for _, s := range []selector{datacenterSelector, namespaceSelector, partitionSelector} {
-		for _, param := range s.params {
-			if err := s.check("parameter "+param, query[param]...); err != nil {
+	for _, sel := range []selector{s.datacenterSelector(), namespaceSelector, partitionSelector} {
+		for _, param := range sel.params {
+			if err := sel.check("parameter "+param, query[param]...); err != nil {
 				return err
 			}
 		}
-		if err := s.check("header "+s.header, r.Header.Values(s.header)...); err != nil {
+		if err := sel.check("header "+sel.header, r.Header.Values(sel.header)...); err != nil {
 			return err
 		}
 	}

@@ -68,3 +68,18 @@ func TestSessionsInOtherSetsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestConfiguredDatacenterIsTheOnlyOne(t *testing.T) {
+	s := New(Config{Datacenter: "west"}, new(fakeService))
+	for query, want := range map[string]string{
+		"":        `"Datacenter":"west"`,
+		"dc=west": `"Datacenter":"west"`,
+		"dc=dc1":  `no datacenter but "west"`,
+	} {
+		r, w := httptest.NewRequest(http.MethodGet, "/v1/agent/self?"+query, nil), httptest.NewRecorder()
+		s.ServeHTTP(w, r.WithContext(access.WithCaller(r.Context(), access.Operator("ci"))))
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s: %d %s, want %s", r.URL, w.Code, w.Body, want)
+		}
+	}
+}

@@ -22,6 +22,7 @@
 package consulapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,6 +46,8 @@ import (
 type Config struct {
 	// Namespace has the locks of all keys. It must be the same on all nodes.
 	Namespace string
+	// Datacenter is the one datacenter that requests may name. The default is DefaultDatacenter.
+	Datacenter string
 	// NodeName is shown as the name of the Consul agent.
 	NodeName string
 	// Version is shown as the version of the Consul agent.
@@ -75,6 +78,7 @@ const keyPath = "/v1/kv/"
 // New returns a Server that serves the cluster behind svc. The context of each request must
 // have its caller: see access.WithCaller.
 func New(cfg Config, svc Service) *Server {
+	cfg.Datacenter = cmp.Or(cfg.Datacenter, DefaultDatacenter)
 	s := &Server{cfg: cfg, service: svc}
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
 	s.routes = []route{
@@ -146,7 +150,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) error {
-	if err := checkSelectors(r); err != nil {
+	if err := s.checkSelectors(r); err != nil {
 		return err
 	}
 	refusal := errNoRoute

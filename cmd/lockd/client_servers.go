@@ -91,7 +91,7 @@ func newClientServers(c Config, l clientListeners, e exposure, node *sharding.No
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}
 	if len(l) > 1 {
 		consul := consulapi.New(consulapi.Config{
-			Namespace: c.ConsulNamespace, NodeName: c.Name, Version: version,
+			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
 		}, service)
 		server := rest.NewConsulServer(consul)

@@ -13,6 +13,7 @@ import (
 
 	"lockd/api"
 	"lockd/cmd/lockd/datadir"
+	"lockd/consulapi"
 	"lockd/internal/access"
 	"lockd/lease"
 )
@@ -29,7 +30,9 @@ type Config struct {
 	Addrs   AddrConfig
 	// ConsulNamespace is the namespace of the locks that clients of Consul use.
 	ConsulNamespace string
-	Cluster         ClusterConfig
+	// ConsulDatacenter is the one datacenter that clients of Consul may name.
+	ConsulDatacenter string
+	Cluster          ClusterConfig
 	// ReplaceAfter is how long a node must be silent until its replicas go to others; 0 means
 	// never. The setting of the node that leads the system group counts.
 	ReplaceAfter time.Duration
@@ -132,10 +135,11 @@ type TLSConfig struct {
 func defaultConfig() Config {
 	return Config{
 		Name: "n1", DataDir: datadir.Default,
-		Addrs:           AddrConfig{Listen: "127.0.0.1:8080", PeerListen: "127.0.0.1:7080"},
-		ConsulNamespace: "consul",
-		Cluster:         ClusterConfig{GroupCount: 4, ReplicationFactor: 3},
-		ReplaceAfter:    10 * time.Minute, HeartbeatInterval: 100 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
+		Addrs:            AddrConfig{Listen: "127.0.0.1:8080", PeerListen: "127.0.0.1:7080"},
+		ConsulNamespace:  "consul",
+		ConsulDatacenter: consulapi.DefaultDatacenter,
+		Cluster:          ClusterConfig{GroupCount: 4, ReplicationFactor: 3},
+		ReplaceAfter:     10 * time.Minute, HeartbeatInterval: 100 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 		SnapshotBytes: 64 << 20, TimerSlack: true, LogLevel: "info", LogFormat: "auto",
 		DiskTimeout: 5 * time.Minute,
 	}
@@ -152,6 +156,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"`address` to listen on for Consul clients, such as 127.0.0.1:8500; default: none")
 	f.StringVar(&c.ConsulNamespace, "consul-namespace", c.ConsulNamespace,
 		"`namespace` for the locks of Consul clients; must be the same on all nodes")
+	f.StringVar(&c.ConsulDatacenter, "consul-datacenter", c.ConsulDatacenter,
+		"`name` of the one datacenter that Consul clients may ask for; must be the same on all nodes")
 	f.StringVar(&c.Addrs.AdvertiseListen, "advertise-listen", c.Addrs.AdvertiseListen,
 		"REST `address` to advertise to clients; default: --listen, with the host of the peer address if it "+
 			"listens on all interfaces")
@@ -260,6 +266,9 @@ func (c Config) Validate() error {
 	address("peer-listen", c.Addrs.PeerListen, true)
 	if c.Addrs.ConsulListen != "" {
 		address("consul-listen", c.Addrs.ConsulListen, true)
+	}
+	if !api.IsName(c.ConsulDatacenter, lease.MaxNamespaceBytes) {
+		report("consul-datacenter", "%q is not the name of one datacenter, such as dc1", c.ConsulDatacenter)
 	}
 	if !api.IsName(c.ConsulNamespace, lease.MaxNamespaceBytes) {
 		report("consul-namespace", "%q is not a namespace: 1 to 128 of A-Z a-z 0-9 . _ -, beginning with a letter or digit", c.ConsulNamespace)
