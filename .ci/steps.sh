@@ -67,6 +67,7 @@ install_tools() {
   for tool in consul tooz; do
     [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
   done
+  python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
   if [ ${#missing[@]} -gt 0 ]; then
     printf 'installing %s\n' "${missing[*]}"
     apt-get update -qq || return 1
