@@ -43,6 +43,7 @@ type acquisition struct {
 	client     *Client
 	callerCtx  context.Context // of the call; the Lock's context is derived from it
 	generation *generation
+	workDone   <-chan struct{} // see Lock
 	wants      []Want
 	names      []api.LockName
 	plan       waitPlan
@@ -78,12 +79,14 @@ type acquireAnswer struct {
 }
 
 // acquire takes locks for Lock and TryLock. maxWait 0 waits as long as ctx.
-func (c *Client) acquire(ctx context.Context, g *generation, wants []Want, maxWait time.Duration) (*Lock, error) {
+func (c *Client) acquire(
+	ctx context.Context, g *generation, wants []Want, maxWait time.Duration, workDone <-chan struct{},
+) (*Lock, error) {
 	if len(wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
 	a := &acquisition{
-		client: c, callerCtx: ctx, generation: g, wants: wants, key: rand.Text(),
+		client: c, callerCtx: ctx, generation: g, workDone: workDone, wants: wants, key: rand.Text(),
 		answers: make(chan acquireAnswer), returned: make(chan struct{}),
 	}
 	for _, w := range wants {
@@ -320,7 +323,7 @@ func (a *acquisition) send(node string, r *Request) {
 
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
 func (a *acquisition) newLock(answer acquireAnswer, now time.Duration) *Lock {
-	l := &Lock{client: a.client, names: a.names, lease: answer.grant.Lease, ttl: a.client.ttl()}
+	l := &Lock{client: a.client, names: a.names, lease: answer.grant.Lease, ttl: a.client.ttl(), workDone: a.workDone}
 	l.setValidity(now, answer.sentAt, answer.grant.Validity)
 	if l.validUntil <= now {
 		return nil

@@ -173,11 +173,11 @@ func (c *Client) ttl() time.Duration {
 // The error is ErrHeld if others held a lock until MaxWait or the deadline of ctx
 // was over. The error also is that of ctx if ctx has ended, and ErrClosed after Close.
 func (c *Client) Lock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, c.generation.Load(), wants, c.MaxWait)
+	return c.acquire(ctx, c.generation.Load(), wants, c.MaxWait, nil)
 }
 
 // TryLock takes all locks, or returns ErrHeld if others hold one of them. It gives
 // up after a few seconds if no node answers.
 func (c *Client) TryLock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, &generation{ctx: context.Background()}, wants, noWait) // no wait for Close to cancel
+	return c.acquire(ctx, &generation{ctx: context.Background()}, wants, noWait, nil) // no wait for Close to cancel
 }

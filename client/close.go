@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 )
 
 // ErrClosed is returned by the calls of Lock, Lead and Watch that Close has cancelled. Errors wrap it.
@@ -43,7 +44,8 @@ func (g *generation) err(ctx context.Context) error {
 }
 
 // Close cancels the running calls of Lock, Lead and Watch, which return ErrClosed, and releases all locks that are
-// still held. It cancels their contexts first, but does not wait for the work under them.
+// still held. It cancels their contexts first, and gives the functions of Lead up to the TTL to return, so that the
+// next leader does not start beside them. It cannot wait for the work under other locks.
 //
 // Close also waits for the requests that clean up after cancelled calls. A program that exits right after a cancelled
 // Lock should call Close: otherwise a lock that was just being granted stays closed until its TTL is over. The Client
@@ -54,6 +56,7 @@ func (c *Client) Close() error {
 	closed.waits.Lock()
 	held := c.renewer.heldLocks()
 	closed.waits.Unlock()
+	c.stopWork(held)
 	var errs []error
 	for _, l := range held {
 		errs = append(errs, l.Unlock())
@@ -64,4 +67,23 @@ func (c *Client) Close() error {
 	c.stopLookups()
 	c.closeIdleConnections()
 	return errors.Join(errs...)
+}
+
+// stopWork cancels the contexts of locks, and waits for the functions of Lead. The wait is bounded, because one of
+// them may be the caller.
+func (c *Client) stopWork(locks []*Lock) {
+	for _, l := range locks {
+		l.cancel(nil)
+	}
+	timeout := time.After(c.ttl())
+	for _, l := range locks {
+		if l.workDone == nil {
+			continue
+		}
+		select {
+		case <-l.workDone:
+		case <-timeout:
+			return
+		}
+	}
 }

@@ -111,3 +111,40 @@ func TestCloseCancelsLeadAndWatch(t *testing.T) {
 		}
 	})
 }
+
+// The next leader must not start while this one is still stopping.
+func TestCloseWaitsForTheLeader(t *testing.T) {
+	const ttl = time.Minute
+	for name, tt := range map[string]struct{ stopsAfter, releasedAt time.Duration }{
+		"it stops in time": {time.Second, time.Second},
+		"it hangs":         {time.Hour, ttl},
+	} {
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			c.TTL = ttl
+			f.answer = func(r *fakeRequest) any {
+				if r.isFor("keepalive") {
+					return renewAll(r, ttl)
+				}
+				return grantFor(ttl)
+			}
+			ended := make(chan error)
+			go func() {
+				ended <- c.Lead(t.Context(), "jobs/leader", func(ctx context.Context, _ uint64) error {
+					<-ctx.Done()
+					time.Sleep(tt.stopsAfter)
+					return nil
+				})
+			}()
+			synctest.Wait()
+			if err := c.Close(); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			if releases := f.sent("release"); len(releases) != 1 || releases[0].sentAt != tt.releasedAt {
+				t.Errorf("%s: %d releases by %v, want one at %v", name, len(releases), f.elapsed(), tt.releasedAt)
+			}
+			if err := <-ended; !errors.Is(err, ErrClosed) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+}

@@ -27,6 +27,8 @@ type Lock struct {
 	ttl    time.Duration
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	// workDone is closed when the function of Lead has returned. It is nil for other locks.
+	workDone <-chan struct{}
 
 	unlockOnce sync.Once
 	unlockErr  error
@@ -275,7 +277,9 @@ func (c *Client) Lead(ctx context.Context, name string, lead func(ctx context.Co
 func (c *Client) leadOnce(
 	ctx context.Context, g *generation, name string, lead func(ctx context.Context, token uint64) error,
 ) error {
-	l, err := c.acquire(ctx, g, []Want{Exclusive(name)}, 0)
+	workDone := make(chan struct{})
+	defer close(workDone)
+	l, err := c.acquire(ctx, g, []Want{Exclusive(name)}, 0, workDone)
 	if err != nil {
 		return err
 	}
