@@ -77,6 +77,8 @@ type Problem struct {
 	// RetryAfterMillis is when a retry makes sense, 0 if the answer does not say.
 	RetryAfterMillis int64 `json:"retry_after_ms"`
 	Quota            Quota `json:"quota"` // what a request with QuotaExceeded exceeds
+	// Needs is the access rule that the caller lacks, such as "lock:jobs/nightly".
+	Needs string `json:"needs,omitzero"`
 
 	// These fields belong to LockHeld. Those of several locks are about the first
 	// one that others hold, and BlockedBy has them all.

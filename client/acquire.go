@@ -274,7 +274,7 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	for i, w := range a.wants {
 		modes[i] = api.RequestedMode{Mode: w.Mode, Permits: w.Permits, Limit: w.Limit, Resize: w.Resize}
 	}
-	if len(a.names) == 1 && survivesProxies(a.names[0]) {
+	if len(a.names) == 1 && (survivesProxies(a.names[0]) || a.wants[0].Resize) { // a multi-lock cannot resize
 		return newLockRequest(a.names[0], "acquire", a.key, &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0]})
 	}
 	body := &api.MultilockRequest{AcquireOptions: options}

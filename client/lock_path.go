@@ -2,7 +2,9 @@ package client
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 
@@ -23,6 +25,17 @@ func pathWithLockInQuery(name api.LockName, rest string) string {
 		path += "&" + query
 	}
 	return path
+}
+
+// mayBeFromOlderNode reports whether an error can mean that a node does not know pathWithLockInQuery. Such a node
+// refuses the parameter, unless it has already refused the caller the lock named "-".
+func mayBeFromOlderNode(name api.LockName, err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return false
+	}
+	_, forbidden, _ := strings.Cut(e.Needs, ":")
+	return e.Status == http.StatusBadRequest || forbidden == name.Namespace+"/-"
 }
 
 // checkLockName returns an error if a response is about another lock than its request.

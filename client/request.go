@@ -98,7 +98,7 @@ func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Resp
 	}
 	if !survivesProxies(r.Lock) {
 		resp, err := c.roundTrip(ctx, addr, pathWithLockInQuery(r.Lock, r.Path), &r)
-		if resp == nil || resp.StatusCode != http.StatusBadRequest { // older nodes refuse the parameter
+		if !mayBeFromOlderNode(r.Lock, err) {
 			return resp, err
 		}
 	}

@@ -12,6 +12,7 @@ const { describeNode } = require("./nodes");
  * @property {string} [detail]
  * @property {number} [retry_after_ms]
  * @property {string} [quota]
+ * @property {string} [needs]
  * @property {import("../lockd").Holder[]} [holders]
  * @property {number} [holders_count]
  * @property {number} [closed_for_ms]

@@ -20,10 +20,10 @@ async function readState(transport, name, signal) {
   const locks = `/v1/namespaces/${encodeURIComponent(namespace)}/locks`;
   const escaped = encodeURIComponent(lock);
   const outcome = await withTimeout(STATE_TIMEOUT_MS, signal, async (bounded) => {
-    // A proxy may decode the path, but leaves the query alone. Older nodes refuse the parameter.
+    // A proxy may decode the path, but leaves the query alone.
     if (escaped !== lock) {
       const first = await sendUntilServed(transport, { path: `${locks}/-?lock=${escaped}` }, bounded);
-      if (first instanceof FailureLog || !first.failure || first.failure.status !== 400) {
+      if (first instanceof FailureLog || !first.failure || !mayBeFromOlderNode(first.failure, namespace)) {
         return first;
       }
     }
@@ -40,6 +40,15 @@ async function readState(transport, name, signal) {
     throw new LockdError(`${action}: the response is about another lock; a proxy may have changed the path`);
   }
   return /** @type {import("../lockd").LockState} */ (/** @type {unknown} */ (outcome.body));
+}
+
+/**
+ * An older node refuses the parameter lock, unless it has already refused the caller the lock named "-".
+ * @param {import("./failure").Failure} failure
+ * @param {string} namespace
+ */
+function mayBeFromOlderNode(failure, namespace) {
+  return failure.status === 400 || failure.problem.needs === `read:${namespace}/-`;
 }
 
 module.exports = { readState };

@@ -83,6 +83,19 @@ test("state falls back to the path for an older node, and notices a proxy that c
   await assert.rejects(client.state("old//b"), /about another lock/);
 });
 
+test("state falls back to the path if an older node forbids the placeholder", async (t) => {
+  const addrs = await startProxy(t, (request, body, response) => {
+    const hasParameter = request.url.includes("?lock=");
+    if (hasParameter) {
+      response.writeHead(403).end('{"code":"forbidden","needs":"read:old/-"}');
+    }
+    return hasParameter;
+  });
+  const client = newClient(t, { addrs });
+  assert.equal((await client.state("old/a/b")).lock, "a/b");
+  await assert.rejects(client.state("other/a/b"), { code: "forbidden" });
+});
+
 test("responses that are not from lockd grant nothing, and redirects are not followed", async (t) => {
   for (const [status, body, message] of [
     [200, "<html>", /200 OK, not from a lockd node/],
