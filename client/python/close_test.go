@@ -68,6 +68,27 @@ closer.start()
 closer.join()
 say("closed", held("close/lead"))
 `, []string{"stopping True True", "closed False"}},
+		{"a lock outside a block is kept until on_lost has stopped its work", `
+def stop(lock):
+    closer.join(0.2)
+    say("stopping", held("close/told"), closer.is_alive())
+client.lock("close/told", on_lost=stop)
+closer = threading.Thread(target=client.close)
+closer.start()
+closer.join()
+say("closed", held("close/told"))
+`, []string{"stopping True True", "closed False"}},
+		{"a child that leaves the block does not release the parent's lock", `
+try:
+    with client.lock("close/fork"):
+        client.close()
+        if os.fork() == 0:
+            raise SystemExit
+        os.wait()
+        say(held("close/fork"))
+except lockd.LockLost:
+    say(held("close/fork"))
+`, []string{"True", "False"}},
 		{"a signal handler ends the wait that it interrupts", `
 import signal
 signal.signal(signal.SIGUSR1, lambda *args: client.close())
@@ -95,6 +116,32 @@ def work():
 threading.Thread(target=work).start()
 `, false},
 		{"daemon-thread", `threading.Thread(target=threading.Event().wait, daemon=True).start()`, true},
+		{"multiprocessing-child", `
+import atexit, multiprocessing
+context = multiprocessing.get_context("fork")
+done = context.Event()
+context.Process(target=done.wait).start()
+# This is the order at exit if the program has imported multiprocessing.pool before lockd.
+atexit.unregister(lockd._release_at_exit)
+atexit.register(done.set)
+atexit.register(lockd._release_at_exit)
+`, true},
+		{"open-file", `
+import io
+class Output(io.RawIOBase):
+    def writable(self):
+        return True
+    def write(self, data, lock=l, exit=os._exit):
+        return exit(1) if lock._grant._is_released else len(data)
+output = io.TextIOWrapper(io.BufferedWriter(Output()))
+output.write("the last line")
+`, false},
+		{"unwritable-file", `
+reader, writer = os.pipe()
+os.close(reader)
+output = open(writer, "w")
+output.write("the last line")
+`, true},
 		{"child", `
 if os.fork() == 0:
     raise SystemExit
@@ -114,4 +161,18 @@ os._exit(0)
 			}
 		})
 	}
+}
+
+// The client learns of the loss only from the release, because no keepalive is due.
+func TestReleaseReportsThatOneOfSeveralLocksWasTaken(t *testing.T) {
+	t.Parallel()
+	p := startNode(t).start(t, statePrelude+`
+client = lockd.Client(ttl=3600)
+say(attempt(client.lock("part/a", "part/b", "other/c").release))
+l = client.lock("part/a", "part/b", "other/c")
+client._call("/v1/namespaces/part/locks/b/force-release", {"reason": "test", "lock_delay": "0s"}, 60)
+say(attempt(l.release), held("part/a"), held("other/c"))
+`)
+	p.want("None", "LockLost False False")
+	p.wantEnd()
 }

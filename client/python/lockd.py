@@ -18,8 +18,9 @@ Renewals run in Python threads, which need the GIL. A C call that holds the GIL 
 the TTL can therefore lose the lock, and neither check() nor on_lost can run before it returns.
 Choose a ttl well above the longest such call, or make the call in another process.
 
-A normal exit releases the locks that are still held, unless a daemon thread of the program is
-still running and might be working under them. Then they expire after their TTL.
+A normal exit releases the locks that are still held, unless a daemon thread of the program or a
+process of multiprocessing is still running and might be working under them. Then they expire
+after their TTL.
 """
 
 import atexit
@@ -27,8 +28,10 @@ import base64
 import codecs
 import contextlib
 import functools
+import gc
 import http.client
 import inspect
+import io
 import ipaddress
 import json
 import logging
@@ -261,8 +264,9 @@ class Client:
         """Cancel all waits, and release all locks. Later calls raise ClientClosed, except close.
 
         Every lock counts as lost immediately. One that is in a with block is released only when the block
-        ends, because the work may not have stopped yet. close waits for the blocks of other threads, but
-        at most until their leases expire. Any thread or signal handler may call it.
+        ends, and another one when its on_lost has returned, because the work may not have stopped yet. close
+        waits for that, except for the caller's own blocks, but at most until the leases expire. Any thread or
+        signal handler may call it.
         """
         thread = threading.current_thread()
         with self._changed:
@@ -275,6 +279,8 @@ class Client:
             idle = [grant for grant in grants if not grant._block_thread]
             busy = [grant for grant in grants if grant._block_thread not in (None, thread)]
             self._changed.notify_all()
+            for grant in idle:
+                self._changed.wait_for(lambda: not grant._is_being_told, grant._valid_until - _clock())
         self._release_all(idle, _RELEASE_TIMEOUT)
         with self._changed:
             for grant in busy:
@@ -592,7 +598,12 @@ class Lock:
 
     def _report_loss(self, grant: "_Grant") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
-        self._on_lost(self)
+        try:
+            self._on_lost(self)
+        finally:
+            with self._client._changed:
+                grant._is_being_told = False
+                self._client._changed.notify_all()
 
     def _wait_for_turn(self, thread: threading.Thread, end: float) -> None:
         """Wait until the threads that came earlier have left the block. Raise LockHeld at the time end."""
@@ -805,6 +816,8 @@ class _Grant:
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
         self._was_lost = False  # before it was released
+        self._is_being_told = False  # it is lost, and on_lost has not returned yet
+        self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
         self._lane = client._healthy_lane
         self._renewal_error = None  # of the last keepalive
@@ -835,9 +848,12 @@ class _Grant:
             self._client._held.discard(self)
             self._client._changed.notify_all()
             time_left = self._valid_until - now
-        if time_left > 0:
+        if time_left > 0 and self._pid == os.getpid():  # the parent may still be stopping its work
             try:
-                self._client._release(self._path, self._lease, min(time_left, _RELEASE_TIMEOUT))
+                answer = self._client._release(self._path, self._lease, min(time_left, _RELEASE_TIMEOUT))
+                # The release of several locks succeeds if any of them was still held.
+                if len(self.tokens) > 1 and len(answer["released"]) < len(self.tokens):
+                    lost_reason = lost_reason or "one of the locks was taken away"
             except LockLost as e:
                 lost_reason = lost_reason or e
             except LockdError as e:
@@ -878,6 +894,7 @@ class _Grant:
             self._client._held.discard(self)
             self._end_reason = reason
             if self._on_lost:
+                self._is_being_told = True
                 self._client._untold.append(self)
             self._client._changed.notify_all()
 
@@ -1376,6 +1393,21 @@ def _leave_locks_to_parent():
         client._reset()
 
 
+def _flush_files() -> bool:
+    """Write what the program's open files have buffered. Return whether that has succeeded."""
+    for file in gc.get_objects():
+        # Unlike isinstance, this runs no code of a lazy proxy.
+        if issubclass(type(file), (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)):
+            try:
+                file.flush()
+            except ValueError:
+                pass  # it is closed or detached
+            except OSError as e:
+                logging.getLogger("lockd").warning("the locks are left to expire, because a flush has failed: %s", e)
+                return False
+    return True
+
+
 @atexit.register
 def _release_at_exit() -> None:
     """Release the locks that are still held, unless a thread may still be working under one.
@@ -1385,6 +1417,13 @@ def _release_at_exit() -> None:
     """
     current = threading.current_thread()
     if any(thread is not current and not isinstance(thread, _Thread) for thread in threading.enumerate()):
+        return
+    # multiprocessing joins its processes in an exit handler too, which may run after this one.
+    multiprocessing = sys.modules.get("multiprocessing")
+    if multiprocessing and multiprocessing.active_children():
+        return
+    # Python itself flushes files only after the exit handlers, when the next holder may be writing.
+    if not any(client._held for client in list(_clients)) or not _flush_files():
         return
     for client in list(_clients):
         if client._pid != os.getpid():  # a fork in C code runs no hooks
