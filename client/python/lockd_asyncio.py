@@ -21,6 +21,7 @@ import asyncio
 import concurrent.futures
 import functools
 import logging
+import math
 import os
 import sys
 import threading
@@ -45,6 +46,10 @@ __all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost
 
 _T = TypeVar("_T")
 _log = logging.getLogger("lockd")
+
+# Seconds until a block that has not ended is cancelled again. After close, it still has the lock for its clean-up.
+_PAUSE_AFTER_LOSS = 1
+_PAUSE_AFTER_CLOSE = 10
 
 
 class Client:
@@ -224,7 +229,9 @@ class _Block:
         # Only the loop uses these.
         self._is_used = False
         self._is_inside = False
-        self._has_cancelled_task = False
+        self._own_cancellations = 0
+        self._pause = math.inf  # between them
+        self._next_cancellation: asyncio.TimerHandle | None = None
 
     async def __aenter__(self) -> Lock:
         task = asyncio.current_task()
@@ -252,10 +259,14 @@ class _Block:
 
     async def __aexit__(self, exc_type: object, error: BaseException | None, traceback: object) -> None:
         self._is_inside = False
+        if self._next_cancellation:
+            self._next_cancellation.cancel()
+        for _ in range(self._own_cancellations):
+            _uncancel(self.task)
         # If others have cancelled the task too, such as a timeout or an outer lock, they expect the CancelledError.
-        is_only_canceller = self._has_cancelled_task and _uncancel(self.task) <= self._earlier_cancellations
+        is_only_canceller = self._own_cancellations and _count_cancellations(self.task) <= self._earlier_cancellations
         await self._leave()
-        if self._has_cancelled_task and not self.error:
+        if self._own_cancellations and not self.error:
             self.error = LockLost(f"{', '.join(self._names)}: the client was closed")
         if self.error and (error is None or is_only_canceller and isinstance(error, asyncio.CancelledError)):
             raise self.error from error
@@ -266,7 +277,7 @@ class _Block:
     def close(self) -> None:
         """Cancel the wait or the block. Any thread may call this."""
         self._cancellation.cancel()
-        self._call_in_loop(self._interrupt)
+        self._call_in_loop(functools.partial(self._interrupt, _PAUSE_AFTER_CLOSE))
 
     async def _leave(self) -> None:
         """Have the worker stop waiting or release the lock, and wait for it.
@@ -285,16 +296,32 @@ class _Block:
         if cancelled:
             raise cancelled
 
-    def _interrupt(self) -> None:
-        """Cancel the block, but only once, so that its clean-up can await."""
-        if self._is_inside and not self._has_cancelled_task:
-            self._has_cancelled_task = True
-            _cancel(self.task)
+    def _interrupt(self, pause: float) -> None:
+        """Cancel the block now, and again after each pause, in which its clean-up can await.
+
+        Once is not enough: before Python 3.12, wait_for swallows a cancellation that coincides with its result.
+        """
+        if self._is_inside and pause < self._pause:
+            self._pause = pause
+            self._cancel_task()
+
+    def _cancel_task(self) -> None:
+        if self._next_cancellation:
+            self._next_cancellation.cancel()
+        self._own_cancellations += 1
+        _cancel(self.task)
+        if self.task.done():
+            _log.warning("lock %s: the block cannot be cancelled, because its task has ended", ", ".join(self._names))
+            return
+        if self._own_cancellations == 2:
+            _log.warning("lock %s: the block is still running after its cancellation", ", ".join(self._names))
+        self._next_cancellation = self._loop.call_later(self._pause, self._cancel_task)
 
     def _hold(self) -> None:
         """Acquire, hold and release the lock. This is the worker."""
         try:
-            self._lock = self._acquire(lambda _: self._call_in_loop(self._interrupt), self._cancellation)
+            interrupt = functools.partial(self._interrupt, _PAUSE_AFTER_LOSS)
+            self._lock = self._acquire(lambda _: self._call_in_loop(interrupt), self._cancellation)
             self._call_in_loop(self._wait_over.set)
             self._leaving.wait()
             _release(self._lock)
@@ -388,8 +415,8 @@ if sys.version_info >= (3, 11):
     def _cancel(task: asyncio.Task[Any]) -> None:
         task.cancel()
 
-    def _uncancel(task: asyncio.Task[Any]) -> int:
-        return task.uncancel()
+    def _uncancel(task: asyncio.Task[Any]) -> None:
+        task.uncancel()
 
     def _count_cancellations(task: asyncio.Task[Any]) -> int:
         return task.cancelling()
@@ -402,9 +429,8 @@ else:
         _cancellations[task] = _count_cancellations(task) + 1
         task.cancel()
 
-    def _uncancel(task: asyncio.Task[Any]) -> int:
+    def _uncancel(task: asyncio.Task[Any]) -> None:
         _cancellations[task] -= 1
-        return _cancellations[task]
 
     def _count_cancellations(task: asyncio.Task[Any]) -> int:
         return _cancellations.get(task, 0)

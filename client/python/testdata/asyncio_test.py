@@ -246,6 +246,22 @@ class Losing(Case):
                 force_release(self.name)
                 await self.assert_raises(asyncio.CancelledError, forever())
 
+    async def test_cancels_again_if_the_cancellation_is_swallowed(self):
+        with self.assertRaises(LockLost), self.assertLogs("lockd"):
+            async with self.client.lock(self.name):
+                force_release(self.name)
+                await self.assert_raises(asyncio.CancelledError, forever())  # as wait_for can before Python 3.12
+                await forever()
+        self.assertEqual(getattr(asyncio.current_task(), "cancelling", int)(), 0)
+
+    async def test_is_logged_if_the_task_has_ended(self):
+        with self.assertRaises(LockLost), self.assertLogs("lockd") as logs:
+            async with contextlib.AsyncExitStack() as stack:
+                await start(stack.enter_async_context(self.client.lock(self.name)))
+                force_release(self.name)
+                await until(lambda: logs.output)
+        self.assertIn("cannot be cancelled", logs.output[0])
+
     async def test_in_a_blocked_loop_cancels_nothing_after_the_block(self):
         with self.assertRaises(LockLost):
             async with self.client.lock(self.name) as lock:
@@ -344,8 +360,9 @@ class Closing(Case):
         holder = await self.start_holder(work)
         waiter, candidate = start(self.use()), start(self.client.lead(self.name, forever))
         await self.wait_for_queue(2)
-        closing = start(self.client.close())
-        await cleaning_up.wait()
+        with mock.patch("lockd_asyncio._PAUSE_AFTER_CLOSE", 3600):
+            closing = start(self.client.close())
+            await cleaning_up.wait()
         await self.assert_raises(ClientClosed, waiter)
         await candidate
         await self.assert_held(True)
@@ -356,6 +373,16 @@ class Closing(Case):
             await holder
         await self.assert_raises(ClientClosed, self.use())
         await self.assert_raises(ClientClosed, self.client.state(self.name))
+
+    async def test_cancels_again_if_the_cancellation_is_swallowed(self):
+        async def work(_):
+            await self.assert_raises(asyncio.CancelledError, forever())
+            await forever()
+
+        holder = await self.start_holder(work)
+        with mock.patch("lockd_asyncio._PAUSE_AFTER_CLOSE", 0.01):
+            await self.client.close()
+        await self.assert_raises(LockLost, holder)
 
     async def test_stops_the_leader(self):
         leading = asyncio.Event()
