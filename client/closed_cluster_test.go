@@ -45,7 +45,8 @@ func TestLockOutlastsAClusterThatOpensInTime(t *testing.T) {
 				}
 				return grantFor(c.ttl())
 			}
-			if _, err := c.acquire(t.Context(), c.generation.Load(), []Want{Exclusive("jobs/x")}, maxWait, nil); err != nil {
+			_, err := c.acquire(t.Context(), c.generation.Load(), []Want{Exclusive("jobs/x")}, maxWait, nil)
+			if err != nil {
 				t.Errorf("wait %v: %v", maxWait, err)
 			}
 		})
