@@ -101,8 +101,11 @@ func invalidBody(err error) error {
 		}
 		return invalidField(fieldPath(syntax.JSONPointer), "is not valid JSON: "+syntax.Err.Error())
 	}
+	if tooLarge, ok := errors.AsType[*tooLargeError](err); ok {
+		return tooLarge // without the decoder's words about Go types
+	}
 	wrong, ok := errors.AsType[*json.SemanticError](err)
-	if !ok || matchesType[*tooLargeError](err) {
+	if !ok {
 		return err
 	}
 	field := fieldPath(wrong.JSONPointer)
