@@ -67,6 +67,12 @@ func TestRunInScripts(t *testing.T) {
 		"a flag that only flock has": {`lockd run -u $a; echo $?`, "125", "lockd release"},
 		"no dashes":                  {`lockd run $a ls -l; echo $?`, "125", "a command after --"},
 		"a status that wraps to 0":   {`lockd acquire -E 256 held; echo $?`, "2", "at most 255"},
+		"sh -c without dashes":       {`lockd run -E 0 $a sh -c 'echo ran'; echo $?`, "125", "-- sh -c"},
+		"a time limit in seconds":    {`lockd run --max-time 0.05 $a -- sleep 600; echo $?`, "123", "of 50ms"},
+		"too much metadata": {`lockd run --meta "k=$(printf %5000s x)" x -- true; echo $?`,
+			"125", "default/x: metadata must be at most 4 KiB"},
+		"the lock is taken away": {`lockd run --ttl 12s $a -- sh -c 'lockd take --reason test $a >/dev/null
+			exec sleep 600'; echo $?`, "124", "to end: the lock was taken away"},
 		"a script without #!": {`echo 'echo "$1"' >old; printf '\177ELF\0\n' >binary; chmod +x old binary
 			lockd run $a -- ./old 1; PATH=.:$PATH lockd run $a -- old 2; lockd run $a -- ./binary; echo $?`,
 			"1 2 126", "exec format error"},
@@ -103,6 +109,10 @@ func TestNestedRuns(t *testing.T) {
 		"a downgrade":       {`lockd run $a -- lockd run -s $a -- true; echo $?`, "75", "exclusive, not shared"},
 		"some of the locks": {`lockd run $a -- lockd run $a $b -- true; echo $?`, "75", "only some"},
 		"a hold":            {`lockd run $a -- lockd run --hold 1h $a -- true; echo $?`, "75", "--hold"},
+		"a mistake with -E 0": {`lockd run $a -- lockd run -E 0 -s $a -- echo ran; echo $?`,
+			"0", "exclusive, not shared"},
+		"a sibling with -E 0": {`lockd run $a -- sh -c 'lockd run $a ` + sibling + `
+			lockd run -E 0 $a -- echo ran 2>&1; echo $?; echo >finish'`, "0", ""},
 		"a lease from a script": {`LOCKD_LEASE=$(lockd acquire --ttl 1h $a) lockd run $a -- true; echo $?`,
 			"75", "renews"},
 		"a lease in quotes": {`LOCKD_LEASE=\"$(lockd acquire --ttl 1h $a)\" lockd run $a -- true; echo $?`,

@@ -28,7 +28,7 @@ import (
 type lockOptions struct {
 	nodes    nodeOptions
 	noWait   bool
-	maxWait  waitValue
+	maxWait  timeValue
 	shared   bool
 	limit    int
 	permits  int
@@ -105,7 +105,7 @@ func (o *lockOptions) check(names []string) error {
 }
 
 // newClient returns a client with these options, and a function that tells why its latest
-// requests failed. Unless there is an --owner, others see the user, the host and activity. It
+// requests failed, or "". Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
 	c := o.nodes.newClient(report)
@@ -131,7 +131,7 @@ func (o *lockOptions) newClient(activity string, report func(string)) (*client.C
 		for _, call := range failures {
 			texts = append(texts, fmt.Sprintf("%s: %v", call.Addr, call.Err))
 		}
-		return cmp.Or(strings.Join(texts, "; "), "no node has renewed the lock")
+		return strings.Join(texts, "; ")
 	}
 }
 

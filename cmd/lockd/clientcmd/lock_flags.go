@@ -9,22 +9,22 @@ import (
 	"time"
 )
 
-// waitValue is the value of --wait: a duration, or a number of seconds as in flock(1).
-type waitValue struct {
+// timeValue is the value of --wait or --max-time: a duration, or a number of seconds as in flock(1).
+type timeValue struct {
 	time.Duration
 	isSet bool
 }
 
-func (v *waitValue) Type() string { return "duration" }
+func (v *timeValue) Type() string { return "duration" }
 
-func (v *waitValue) String() string {
+func (v *timeValue) String() string {
 	if !v.isSet {
 		return ""
 	}
 	return v.Duration.String()
 }
 
-func (v *waitValue) Set(text string) (err error) {
+func (v *timeValue) Set(text string) (err error) {
 	if strings.Trim(text, "0123456789.") == "" {
 		text += "s"
 	}

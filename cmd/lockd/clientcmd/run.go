@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,7 @@ type runOptions struct {
 	lockOptions
 	grace     time.Duration
 	hold      time.Duration
-	maxTime   time.Duration
+	maxTime   timeValue
 	exclusive bool
 	script    string // of -c
 }
@@ -52,8 +53,9 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.DurationVar(&o.hold, "hold", 0,
 		"keep the lock for at least this `time` after the start, even if the command exits sooner; implies "+
 			"--no-wait")
-	f.DurationVar(&o.maxTime, "max-time", 0,
-		"stop the command after this `time`, not counting the wait for the lock; default: no limit")
+	f.Var(&o.maxTime, "max-time",
+		"stop the command after this `time`, such as 2h, or in seconds; the wait for the lock does not count; "+
+			"default: no limit")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
 	return o.run
@@ -123,8 +125,8 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 		return cli.Usagef("--hold %v is not from 0 to %v", o.hold, maxHold)
 	case o.hold > 0 && o.maxWait.Duration > 0:
 		return cli.Usagef("--hold and --wait exclude each other")
-	case o.maxTime < 0:
-		return cli.Usagef("--max-time %v is less than 0", o.maxTime)
+	case o.maxTime.Duration < 0:
+		return cli.Usagef("--max-time %v is less than 0", o.maxTime.Duration)
 	case o.exclusive && o.mode() != client.ModeExclusive:
 		return cli.Usagef("--exclusive excludes --shared and --limit")
 	}
@@ -156,13 +158,17 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	case errors.Is(err, client.ErrLost):
 		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
 	case err != nil:
+		if o.heldExit == 0 && errors.Is(err, errNotBorrowable) && !errors.Is(err, supervisor.ErrBorrowed) {
+			report(err.Error()) // unlike a lock that is busy, this would skip the command every time
+		}
 		return o.lockError(err, exitRunFailed)
 	default:
 		limits := supervisor.Limits{
-			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime, IsNested: held.isBorrowed, Report: report,
+			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime.Duration, IsNested: held.isBorrowed,
+			Report: report,
 			OnExpiry: func(left time.Duration) {
 				report(fmt.Sprintf("%s: the command has %v to end: %s",
-					strings.Join(names, ", "), left.Round(time.Millisecond), lastFailure()))
+					strings.Join(names, ", "), left.Round(time.Millisecond), cmp.Or(lastFailure(), held.whyEnding())))
 			},
 		}
 		var cmd *exec.Cmd
@@ -190,6 +196,7 @@ type heldLocks struct {
 	tokens     []uint64
 	isBorrowed bool // from an outer lockd run
 	remaining  func() time.Duration
+	whyEnding  func() string // explains an expiry if no request has failed
 	release    func() error
 }
 
@@ -201,7 +208,15 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 		return nil, err
 	}
 	remaining := func() time.Duration { return o.remaining(l) }
-	return &heldLocks{lease: l.Lease(), tokens: l.Tokens(), remaining: remaining, release: l.Unlock}, nil
+	whyEnding := func() string {
+		if l.Remaining() <= 0 {
+			return "the lock was taken away, or has expired"
+		}
+		return "no node has renewed the lock"
+	}
+	return &heldLocks{
+		lease: l.Lease(), tokens: l.Tokens(), remaining: remaining, whyEnding: whyEnding, release: l.Unlock,
+	}, nil
 }
 
 func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []string, held *heldLocks, runs []outerRun) (

@@ -36,7 +36,8 @@ const (
 // bindFlockFlags defines the spellings that people bring along from flock(1).
 func (o *runOptions) bindFlockFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.exclusive, "exclusive", "x", false, "hold the lock alone, which is the default")
-	f.StringVarP(&o.script, "command", "c", "", "run this `text` with $SHELL -c, instead of a command after --")
+	f.StringVarP(&o.script, "command", "c", "",
+		"run this `text` with $SHELL -c under one lock, instead of a command after --")
 	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(cmp.Or(flockNames[name], name))
 	})
@@ -51,6 +52,10 @@ func (o *runOptions) splitArgs(line *cli.Call) (names, command []string, err err
 	if line.Flags.Changed("command") {
 		if len(command) > 0 {
 			return nil, nil, cli.Usagef("-c and a command after -- exclude each other")
+		}
+		if len(names) > 1 { // most likely "LOCK sh -c TEXT", which would also take a lock named sh
+			return nil, nil, cli.Usagef("-c goes with one lock; put -- before a command, as in: " +
+				"lockd run nightly -- sh -c 'echo hello'")
 		}
 		command = []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", o.script}
 	}

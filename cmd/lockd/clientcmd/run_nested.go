@@ -130,6 +130,9 @@ func (r outerRun) open() (*supervisor.Outer, error) {
 	return outer, nil
 }
 
+// errNotBorrowable marks a client.ErrHeld whose holder is an outer run.
+var errNotBorrowable = errors.New("by the inherited lease, which this run cannot use")
+
 // borrowLocks returns the locks if an outer run lends all of them, and nil if they have to be acquired. It fails with
 // client.ErrHeld if acquiring them would wait for an outer run.
 func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []outerRun, names []string) (
@@ -157,8 +160,7 @@ func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []o
 		return nil, nil
 	}
 	name := inherited[blocking].name
-	err := fmt.Errorf("%w: %s/%s, by the inherited lease, which this run cannot use: %w",
-		client.ErrHeld, name.Namespace, name.Lock, refusal)
+	err := fmt.Errorf("%w: %s/%s, %w: %w", client.ErrHeld, name.Namespace, name.Lock, errNotBorrowable, refusal)
 	if !errors.Is(refusal, supervisor.ErrBorrowed) {
 		err = fmt.Errorf("%w\nif the holder does not wait for this run, unset %s to queue behind it", err, leaseVariable)
 	}
@@ -203,7 +205,8 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 			err = errors.Join(err, giveBack())
 		}
 	}()
-	held := &heldLocks{lease: lease, isBorrowed: true, release: giveBack}
+	whyEnding := func() string { return "the outer lockd run has lost the lock" }
+	held := &heldLocks{lease: lease, isBorrowed: true, whyEnding: whyEnding, release: giveBack}
 	for _, l := range inherited {
 		if err := o.checkBorrowable(l); err != nil {
 			return nil, err
