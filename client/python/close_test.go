@@ -163,6 +163,32 @@ os._exit(0)
 	}
 }
 
+// If an interrupt left the client's mutex locked, renewals would stop, and on_lost would never be called.
+func TestInterruptedCheckDoesNotBlockOtherThreads(t *testing.T) {
+	t.Parallel()
+	p := startNode(t).start(t, reusePrelude+`
+import itertools, sys
+l, blocked = lockd.Client(ttl=3600).lock("interrupt/check"), 0
+for position in itertools.count():
+    calls = itertools.count()
+    def interrupt(frame, event, argument):  # Python runs signal handlers when a function begins
+        if event == "call" and next(calls) == position:
+            raise KeyboardInterrupt
+    try:
+        sys.setprofile(interrupt)
+        l.check()
+        sys.setprofile(None)
+        break
+    except KeyboardInterrupt:
+        if l._client._changed._is_owned():
+            l._client._changed.release()
+            blocked += 1
+say(position > 0, blocked)
+`)
+	p.want("True 0")
+	p.wantEnd()
+}
+
 // The client learns of the loss only from the release, because no keepalive is due.
 func TestReleaseReportsThatOneOfSeveralLocksWasTaken(t *testing.T) {
 	t.Parallel()

@@ -36,6 +36,7 @@ import ipaddress
 import json
 import logging
 import math
+import operator
 import os
 import queue
 import random
@@ -157,7 +158,7 @@ class Client:
         self.close()
 
     def _reset(self):
-        self._changed = threading.Condition()  # guards the fields below, and those of the locks
+        self._changed = _Condition()  # guards the fields below, and those of the locks
         self._held = set()
         self._turns = {}  # by Lock: the thread that is in its block, and then those that wait to enter
         self._untold = []  # lost locks whose on_lost was not called yet
@@ -1154,6 +1155,20 @@ class _Request:
                 sock.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass  # the connection has ended
+
+
+class _Condition(threading.Condition):
+    """A Condition whose with statement runs no Python code.
+
+    A KeyboardInterrupt in that code would leave it locked, which stops all renewals and on_lost.
+    """
+
+    __enter__ = property(operator.attrgetter("_mutex.__enter__"))
+    __exit__ = property(operator.attrgetter("_mutex.__exit__"))
+
+    def __init__(self) -> None:
+        self._mutex = threading.RLock()
+        super().__init__(self._mutex)
 
 
 class _Thread(threading.Thread):
