@@ -36,6 +36,7 @@ import ipaddress
 import json
 import logging
 import math
+import numbers
 import operator
 import os
 import queue
@@ -137,6 +138,7 @@ class Client:
     """
 
     def __init__(self, addrs=None, owner=None, ttl=30, ssl_context=None):
+        _check_seconds("ttl", ttl)
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
             addrs = os.environ.get("LOCKD_ADDR", "")
@@ -178,7 +180,9 @@ class Client:
             except OSError:
                 pass
             if not self._token:
-                raise LockdError("the file LOCKD_TOKEN_FILE has no access token: " + self._token_file, status=401)
+                # A value that names no file may be the token itself.
+                where = self._token_file if os.path.exists(self._token_file) else "no such file"
+                raise LockdError("the file LOCKD_TOKEN_FILE has no access token: " + where, status=401)
         return self._token
 
     def lock(self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None):
@@ -209,6 +213,8 @@ class Client:
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
+        if wait is not None:
+            _check_seconds("wait", wait)
         description = ", ".join("/".join(_parse_name(name)) for name in names)
         terms = {"wait": wait, "shared": shared, "limit": limit, "permits": permits, "on_lost": on_lost}
         return Mutex(self, description, functools.partial(self.lock, *names, **terms), reentrant)
@@ -331,6 +337,8 @@ class Client:
     def _lock(self, names, wait, shared, limit, permits, on_lost, cancellation):
         """Like lock, but raise _Cancelled if another thread cancels the wait before the grant arrives."""
         names = [_parse_name(name) for name in names]
+        if wait is not None:
+            _check_seconds("wait", wait)
         mode = "shared" if shared else "exclusive" if limit is None else "permit"
         terms = {"mode": mode, "limit": limit, "permits": permits}
         body = {"ttl": _format_duration(self._ttl), "owner": self._owner}
@@ -1126,11 +1134,15 @@ class _Request:
             response = self.connection.getresponse()
             status, text = response.status, response.read()
         except (OSError, ValueError, http.client.HTTPException) as e:
-            error = LockdError("ask %s: %s" % (self.node if self.has_connected else self.url, e))
+            is_untrusted = re.search("self.signed|local issuer", getattr(e, "verify_message", ""))
+            advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
+            error = LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, e, advice))
         else:
             answer = _parse_answer(text)
             if status == 200 and answer:
                 return answer
+            if not answer and re.search(b"HTTP request.*HTTPS", text):
+                answer = {"detail": "%s expects TLS: use an https:// address" % (self.url,)}
             error = _error_of(status, answer)
         finally:
             self.connection.close()
@@ -1350,12 +1362,20 @@ def _lock_path(namespace: str, lock: str) -> str:
 
 def _parse_name(name):
     """Split a name at its first slash: that of a lock may have more."""
+    if not isinstance(name, str):
+        advice = ": pass several names as separate arguments" if isinstance(name, (list, tuple, set)) else ""
+        raise TypeError("the name of a lock must be a str, not %s%s" % (type(name).__name__, advice))
     namespace, slash, lock = name.partition("/")
     if not slash:
         namespace, lock = "default", name
     if not namespace or lock in ("", ".", ".."):
         raise ValueError('%r does not name a lock: write "namespace/lock"' % name)
     return namespace, lock
+
+
+def _check_seconds(argument: str, value: object) -> None:
+    if not isinstance(value, numbers.Real):
+        raise TypeError("%s must be a number of seconds, not %s" % (argument, type(value).__name__))
 
 
 def _format_duration(seconds):

@@ -233,6 +233,12 @@ class _Block:
         self._pause = math.inf  # between them
         self._next_cancellation: asyncio.TimerHandle | None = None
 
+    def __enter__(self) -> None:
+        raise TypeError('use "async with" for a lock of lockd_asyncio')
+
+    def __exit__(self, exc_type: object, error: object, traceback: object) -> None:
+        """Python calls __enter__ only if this method exists too."""
+
     async def __aenter__(self) -> Lock:
         task = asyncio.current_task()
         if task is None:

@@ -1,0 +1,51 @@
+//go:build python
+
+package python_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+func TestErrorsExplainMistakes(t *testing.T) {
+	t.Parallel()
+	secured := httptest.NewTLSServer(http.NotFoundHandler())
+	t.Cleanup(secured.Close)
+	startAsyncioNode(t).runScripts(t, `
+import lockd_asyncio
+client, secured = lockd.Client(), "`+secured.Listener.Addr().String()+`"
+def explain(call):
+    try:
+        call()
+    except Exception as e:
+        return "%s: %s" % (type(e).__name__, e)
+`, []script{
+		{"arguments", `
+say(explain(lambda: client.mutex(["a", "b"])))
+say(*{explain(lambda: call("a", wait="5s")) for call in (client.lock, client.mutex)})
+say(explain(lambda: lockd.Client(ttl="30s")))
+def block():
+    with lockd_asyncio.Client().lock("a"):
+        pass
+say(explain(block))
+`, []string{
+			"TypeError: the name of a lock must be a str, not list: pass several names as separate arguments",
+			"TypeError: wait must be a number of seconds, not str",
+			"TypeError: ttl must be a number of seconds, not str",
+			`TypeError: use "async with" for a lock of lockd_asyncio`,
+		}},
+		{"a token in place of a file", `
+for variable in "LOCKD_TOKEN_FILE", "LOCKD_CACERT", "LOCKD_CLIENT_CERT":
+    os.environ[variable] = "lockd_secret"
+    text = explain(lambda: lockd.Client().lock("a"))
+    say(variable in text, "secret" in text)
+    del os.environ[variable]
+`, []string{"True False", "True False", "True False"}},
+		{"TLS", `
+lockd._NO_ANSWER_TIMEOUT = 0  # the first failure ends the call
+say("use an https:// address" in explain(lambda: lockd.Client(secured).state("a")))
+say("LOCKD_CACERT" in explain(lambda: lockd.Client("https://" + secured).state("a")))
+`, []string{"True", "True"}},
+	})
+}
