@@ -1,0 +1,20 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+)
+
+func TestClientPackagesHaveTheVersionOfTheBinary(t *testing.T) {
+	number := strings.TrimPrefix(version, "v")
+	for path, want := range map[string]string{
+		"client/js/package.json": `"version": "` + number + `"`,
+		"client/python/lockd.py": `__version__ = "` + strings.Replace(number, "-dev", ".dev0", 1) + `"`,
+	} {
+		if !strings.Contains(manual.Read(t, path), want) {
+			t.Errorf("%s does not contain %s", path, want)
+		}
+	}
+}
