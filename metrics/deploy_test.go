@@ -34,7 +34,7 @@ func TestAlertsDashboardAndDocumentsNameRealMetrics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	exists := make(map[string]bool)
+	exists := map[string]bool{"lockd_asyncio": true} // a Python module
 	for _, f := range families {
 		exists[f.GetName()] = true
 	}
