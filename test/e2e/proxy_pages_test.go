@@ -41,6 +41,7 @@ func TestWebPagesBehindProxies(t *testing.T) {
 		tab.Open(pages)
 		tab.Eval("document.getElementById('search').value = '" + namespace + "/'")
 		click(tab, "header button")
+		tab.AwaitURL("=" + namespace) // the first page may show the lock too
 		tab.AwaitText(namespace + "//a/../b")
 		click(tab, "a.lock")
 	}

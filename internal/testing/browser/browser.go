@@ -166,6 +166,25 @@ func (tab *Tab) Eval(expression string) string {
 	return do(tab, chromedp.Evaluate[string](expression))
 }
 
+// poll is like Eval, but returns "" while the browser is loading another page.
+func (tab *Tab) poll(expression string) string {
+	tab.t.Helper()
+	ifLoaded := "document.readyState == 'complete' ? " + expression + " : ''"
+	value, err := chromedp.Run(tab.ctx, chromedp.Evaluate[string](ifLoaded))
+	if err != nil && !strings.Contains(err.Error(), "Inspected target navigated") {
+		tab.t.Fatal(err)
+	}
+	return value
+}
+
+// AwaitURL waits until a page has loaded whose address contains part.
+func (tab *Tab) AwaitURL(part string) {
+	tab.t.Helper()
+	proc.Eventually(tab.t, proc.Patience, "the address contains "+part, func() bool {
+		return strings.Contains(tab.poll("location.href"), part)
+	})
+}
+
 // AwaitText waits until people can read a text in the page. One space stands for any space.
 func (tab *Tab) AwaitText(text string) {
 	tab.t.Helper()
@@ -176,7 +195,7 @@ func (tab *Tab) AwaitText(text string) {
 		}
 	}()
 	proc.Eventually(tab.t, proc.Patience, "the page shows "+text, func() bool {
-		shown = tab.Eval("document.body ? document.body.innerText : ''")
+		shown = tab.poll("document.body.innerText")
 		return strings.Contains(strings.Join(strings.Fields(shown), " "), text)
 	})
 }
