@@ -83,7 +83,7 @@ func probeFlag(t *testing.T, binary, command, flag string) string {
 
 func (f facts) addOption(name string, o option) {
 	f[name] = o.kind
-	if o.defaultValue != "" {
+	if o.defaultValue != "" && o.defaultValue != "[]" { // the help shows an empty list only for some types
 		f[name+" default"] = o.defaultValue
 	}
 }
