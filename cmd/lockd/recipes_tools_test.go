@@ -221,7 +221,9 @@ func TestHierarchicalLocksRecipe(t *testing.T) {
 	h.writeFile("try-users", strings.ReplaceAll(h.readFile("try-orders"), "orders", "users"))
 	tryDatabase := strings.NewReplacer("run", "run -n", "./backup", "echo got it").Replace(database)
 	h.writeFile("try-database", "#!/bin/sh\n"+tryDatabase)
-	const tryAll = "#!/bin/sh\nfor job in orders users database; do try-$job 2>/dev/null; echo $job $?; done\n"
+	// Without the holder's lease, each job is a stranger to it rather than a nested run.
+	const tryAll = "#!/bin/sh\nunset LOCKD_LEASE\n" +
+		"for job in orders users database; do try-$job 2>/dev/null; echo $job $?; done\n"
 	h.writeFile("migrate", tryAll)
 	h.writeFile("backup", tryAll)
 	for _, step := range []struct{ holder, script, want string }{
