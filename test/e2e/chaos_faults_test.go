@@ -125,7 +125,7 @@ func (c coverage) require(t *testing.T) {
 // over reports whether the test has run one full round, with each fault once, and for -chaos.duration. Clients on a
 // busy machine do less in that time, so they get further rounds to exercise what is still missing.
 func (n *nemesis) over(round int, exercised coverage) bool {
-	const mostRounds = 3
+	const mostRounds = 10 // only ends a test that makes no progress
 	if round == 0 || time.Since(n.began) < *chaosDuration {
 		return false
 	}
