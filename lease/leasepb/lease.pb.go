@@ -246,7 +246,8 @@ const (
 	Code_MOVE_GAP             Code = 16 // Import, Activate: an earlier chunk is missing
 	Code_GROUP_FULL           Code = 17 // max_group_bytes; since format 3
 	Code_TOO_MANY_LEASES      Code = 18 // max_leases_per_caller; since format 3
-	Code_NEEDS_TRANSACTION    Code = 19 // lock_group_decision: only the home group of the lease can grant the locks; since format 4
+	Code_NEEDS_TRANSACTION    Code = 19 // send the acquire to the home group of the lease instead; since format 4
+	Code_NEEDS_REGISTRATION   Code = 20 // for_lock_group: send Register with the ticket, then the acquire again; since format 6
 )
 
 // Enum value maps for Code.
@@ -272,6 +273,7 @@ var (
 		17: "GROUP_FULL",
 		18: "TOO_MANY_LEASES",
 		19: "NEEDS_TRANSACTION",
+		20: "NEEDS_REGISTRATION",
 	}
 	Code_value = map[string]int32{
 		"OK":                   0,
@@ -294,6 +296,7 @@ var (
 		"GROUP_FULL":           17,
 		"TOO_MANY_LEASES":      18,
 		"NEEDS_TRANSACTION":    19,
+		"NEEDS_REGISTRATION":   20,
 	}
 )
 
@@ -548,6 +551,8 @@ type Command struct {
 	//	*Command_EndLostLeases
 	//	*Command_CheckpointTimers
 	//	*Command_RemoveIdleLeases
+	//	*Command_Register
+	//	*Command_ForgetLostLocks
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -914,6 +919,24 @@ func (x *Command) GetRemoveIdleLeases() *RemoveIdleLeases {
 	return nil
 }
 
+func (x *Command) GetRegister() *Register {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Register); ok {
+			return x.Register
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetForgetLostLocks() *ForgetLostLocks {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ForgetLostLocks); ok {
+			return x.ForgetLostLocks
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1034,6 +1057,14 @@ type Command_RemoveIdleLeases struct {
 	RemoveIdleLeases *RemoveIdleLeases `protobuf:"bytes,37,opt,name=remove_idle_leases,json=removeIdleLeases,proto3,oneof"` // since format 4
 }
 
+type Command_Register struct {
+	Register *Register `protobuf:"bytes,38,opt,name=register,proto3,oneof"` // since format 6
+}
+
+type Command_ForgetLostLocks struct {
+	ForgetLostLocks *ForgetLostLocks `protobuf:"bytes,39,opt,name=forget_lost_locks,json=forgetLostLocks,proto3,oneof"` // since format 6
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1091,6 +1122,10 @@ func (*Command_EndLostLeases) isCommand_Op() {}
 func (*Command_CheckpointTimers) isCommand_Op() {}
 
 func (*Command_RemoveIdleLeases) isCommand_Op() {}
+
+func (*Command_Register) isCommand_Op() {}
+
+func (*Command_ForgetLostLocks) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -1670,9 +1705,9 @@ func (x *Attempt) GetSendCount() uint64 {
 	return 0
 }
 
-// Acquire asks for all of the locks or none. The group that applies it has the lease's
-// home namespace. If some of the locks are in other groups, or if the request must wait
-// for locks in several namespaces, the entry begins a transaction.
+// Acquire asks for all of the locks or none. Without for_lock_group, the group that applies it
+// has the lease's home namespace. If some of the locks are in other groups then, or if the
+// request must wait for locks in several namespaces, the entry begins a transaction.
 type Acquire struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lease []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -1690,7 +1725,13 @@ type Acquire struct {
 	LockGroupDecision uint64 `protobuf:"varint,9,opt,name=lock_group_decision,json=lockGroupDecision,proto3" json:"lock_group_decision,omitempty"`
 	// With owner_of_lease: the client has named this owner, so it replaces that of an existing holder;
 	// since format 6.
-	NamesOwner    bool `protobuf:"varint,10,opt,name=names_owner,json=namesOwner,proto3" json:"names_owner,omitempty"`
+	NamesOwner bool `protobuf:"varint,10,opt,name=names_owner,json=namesOwner,proto3" json:"names_owner,omitempty"`
+	// The locks are in one namespace, and the group of that namespace applies the entry, wherever the lease
+	// has its home. The number or key of the request is stored with that namespace, and no transaction
+	// begins. Not with one_shot. Since format 6.
+	ForLockGroup bool `protobuf:"varint,11,opt,name=for_lock_group,json=forLockGroup,proto3" json:"for_lock_group,omitempty"`
+	// With for_lock_group, after NEEDS_REGISTRATION: from the result of Register, unchanged.
+	Registration  *Registration `protobuf:"bytes,12,opt,name=registration,proto3" json:"registration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1795,6 +1836,223 @@ func (x *Acquire) GetNamesOwner() bool {
 	return false
 }
 
+func (x *Acquire) GetForLockGroup() bool {
+	if x != nil {
+		return x.ForLockGroup
+	}
+	return false
+}
+
+func (x *Acquire) GetRegistration() *Registration {
+	if x != nil {
+		return x.Registration
+	}
+	return nil
+}
+
+// Register makes the home group of a lease list a namespace under a new number, so that the end of the
+// lease reaches the locks there (R29). It may be applied twice. The result has a Registration. It is
+// LEASE_NOT_FOUND if the lease has ended or is fenced, and NEEDS_TRANSACTION if the home stores the key.
+type Register struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Ticket        uint64                 `protobuf:"varint,3,opt,name=ticket,proto3" json:"ticket,omitempty"` // from the result NEEDS_REGISTRATION
+	Key           *IdempotencyKey        `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`        // of the acquire, if it has one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Register) Reset() {
+	*x = Register{}
+	mi := &file_lease_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Register) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Register) ProtoMessage() {}
+
+func (x *Register) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Register.ProtoReflect.Descriptor instead.
+func (*Register) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Register) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *Register) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *Register) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *Register) GetKey() *IdempotencyKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+// Registration proves to the group of a namespace that the home group of a lease has listed the namespace.
+// It is void if the group has removed a registration of the lease there since it issued the ticket.
+type Registration struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Ticket            uint64                 `protobuf:"varint,1,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	Number            uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // under which the namespace is listed; 0 if it belongs to the home group
+	Owner             string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`    // of the lease
+	OneShot           bool                   `protobuf:"varint,4,opt,name=one_shot,json=oneShot,proto3" json:"one_shot,omitempty"`
+	MayHaveKeysAtHome bool                   `protobuf:"varint,5,opt,name=may_have_keys_at_home,json=mayHaveKeysAtHome,proto3" json:"may_have_keys_at_home,omitempty"` // the lease is older than format 6
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Registration) Reset() {
+	*x = Registration{}
+	mi := &file_lease_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Registration) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Registration) ProtoMessage() {}
+
+func (x *Registration) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Registration.ProtoReflect.Descriptor instead.
+func (*Registration) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Registration) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *Registration) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Registration) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Registration) GetOneShot() bool {
+	if x != nil {
+		return x.OneShot
+	}
+	return false
+}
+
+func (x *Registration) GetMayHaveKeysAtHome() bool {
+	if x != nil {
+		return x.MayHaveKeysAtHome
+	}
+	return false
+}
+
+// ForgetLostLocks tells the home group of a lease that another group has granted it locks. Those that the
+// lease has lost under a smaller token no longer count as lost (R24).
+type ForgetLostLocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Grants        []*Grant               `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetLostLocks) Reset() {
+	*x = ForgetLostLocks{}
+	mi := &file_lease_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetLostLocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetLostLocks) ProtoMessage() {}
+
+func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetLostLocks.ProtoReflect.Descriptor instead.
+func (*ForgetLostLocks) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ForgetLostLocks) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *ForgetLostLocks) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
 type ReleaseRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -1806,7 +2064,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +2076,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +2089,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{13}
+	return file_lease_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -1887,7 +2145,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1899,7 +2157,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1912,7 +2170,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{14}
+	return file_lease_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Release) GetLease() []byte {
@@ -2004,7 +2262,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2274,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2287,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{15}
+	return file_lease_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -2064,7 +2322,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2076,7 +2334,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2089,7 +2347,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{16}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -2135,7 +2393,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2405,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2418,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -2216,7 +2474,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2486,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2499,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -2312,7 +2570,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2582,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2595,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -2399,7 +2657,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2669,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2682,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -2445,7 +2703,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2457,7 +2715,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2470,7 +2728,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -2509,7 +2767,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2779,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2792,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -2590,7 +2848,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2860,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2873,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -2637,7 +2895,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2907,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2920,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -2704,7 +2962,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2974,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2987,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -2750,7 +3008,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +3020,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +3033,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -2810,7 +3068,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +3080,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +3093,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -2859,7 +3117,8 @@ type Cancel struct {
 	Attempt *Attempt               `protobuf:"bytes,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Reason  CancelReason           `protobuf:"varint,4,opt,name=reason,proto3,enum=lockd.lease.v1.CancelReason" json:"reason,omitempty"`
 	// Set for the group of the lock, in which the attempt may have a holder. Otherwise
-	// Cancel is for the home group of the lease.
+	// Cancel is for the home group of the lease. With Command.request, it cancels a numbered
+	// acquire with for_lock_group, even one that has not arrived yet.
 	ForLockGroup bool `protobuf:"varint,5,opt,name=for_lock_group,json=forLockGroup,proto3" json:"for_lock_group,omitempty"`
 	// More locks of the grant, in the same namespace. One entry releases all of them: if the
 	// attempt is sent again between two entries, it must not find a part of its locks.
@@ -2873,7 +3132,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2885,7 +3144,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +3157,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -2965,7 +3224,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3236,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3249,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -3034,7 +3293,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3046,7 +3305,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +3318,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -3095,7 +3354,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3107,7 +3366,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3120,7 +3379,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -3149,7 +3408,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3420,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3433,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3223,7 +3482,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3235,7 +3494,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3248,7 +3507,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3303,7 +3562,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3315,7 +3574,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3328,7 +3587,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3348,7 +3607,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3360,7 +3619,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3373,7 +3632,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3393,7 +3652,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3664,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3418,7 +3677,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -3448,7 +3707,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3719,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3732,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -3508,7 +3767,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3779,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3792,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -3560,7 +3819,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3831,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3844,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -3612,7 +3871,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3883,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +3896,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -3664,7 +3923,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3935,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3948,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -3710,7 +3969,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3981,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3994,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -3769,7 +4028,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +4040,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +4053,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -3810,7 +4069,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +4081,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +4094,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -3862,7 +4121,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +4133,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +4146,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -3914,7 +4173,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4185,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4198,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Import) GetMove() *Move {
@@ -3989,7 +4248,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4001,7 +4260,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4014,7 +4273,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4048,7 +4307,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4319,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4332,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4093,7 +4352,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4364,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4377,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4138,7 +4397,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4150,7 +4409,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4163,7 +4422,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4215,15 +4474,24 @@ type Result struct {
 	// NoteLostLocks: the lock-delay with which the forced release must continue (R14).
 	LockDelayMs int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	// Steps of a release: the number of the release, or that a release without steps has stored the key.
-	ReleaseNumber      uint64 `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
-	HasKeyWithoutSteps bool   `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	ReleaseNumber      uint64        `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
+	HasKeyWithoutSteps bool          `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
+	Ticket             uint64        `protobuf:"varint,34,opt,name=ticket,proto3" json:"ticket,omitempty"`            // NEEDS_REGISTRATION
+	Registration       *Registration `protobuf:"bytes,35,opt,name=registration,proto3" json:"registration,omitempty"` // Register
+	// Acquire with for_lock_group: the lease has its home in another group. The result lacks the attributes
+	// of the lease, and counts only if a ConfirmLeaseQuery finds the lease alive.
+	IsLeaseRemote bool `protobuf:"varint,36,opt,name=is_lease_remote,json=isLeaseRemote,proto3" json:"is_lease_remote,omitempty"`
+	// ConfirmLeaseQuery: the lease lists one of the locks without a token as lost.
+	HasLostLock bool `protobuf:"varint,37,opt,name=has_lost_lock,json=hasLostLock,proto3" json:"has_lost_lock,omitempty"`
+	// Set by the leader with is_lease_remote: it has applied a ForceRelease shortly before.
+	FollowsForcedRelease bool `protobuf:"varint,38,opt,name=follows_forced_release,json=followsForcedRelease,proto3" json:"follows_forced_release,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4503,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4516,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Result) GetCode() Code {
@@ -4468,6 +4736,41 @@ func (x *Result) GetHasKeyWithoutSteps() bool {
 	return false
 }
 
+func (x *Result) GetTicket() uint64 {
+	if x != nil {
+		return x.Ticket
+	}
+	return 0
+}
+
+func (x *Result) GetRegistration() *Registration {
+	if x != nil {
+		return x.Registration
+	}
+	return nil
+}
+
+func (x *Result) GetIsLeaseRemote() bool {
+	if x != nil {
+		return x.IsLeaseRemote
+	}
+	return false
+}
+
+func (x *Result) GetHasLostLock() bool {
+	if x != nil {
+		return x.HasLostLock
+	}
+	return false
+}
+
+func (x *Result) GetFollowsForcedRelease() bool {
+	if x != nil {
+		return x.FollowsForcedRelease
+	}
+	return false
+}
+
 // Grant describes a holder that was added or removed.
 type Grant struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4485,7 +4788,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4800,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4813,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -4587,7 +4890,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4902,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4915,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -4700,7 +5003,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4712,7 +5015,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4725,7 +5028,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -4804,7 +5107,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +5119,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +5132,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -4987,7 +5290,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5302,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5315,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5133,7 +5436,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5448,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5461,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5241,7 +5544,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x9f\x11\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xa6\x12\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -5283,7 +5586,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x0fnote_lost_locks\x18# \x01(\v2\x1d.lockd.lease.v1.NoteLostLocksH\x00R\rnoteLostLocks\x12G\n" +
 	"\x0fend_lost_leases\x182 \x01(\v2\x1d.lockd.lease.v1.EndLostLeasesH\x00R\rendLostLeases\x12O\n" +
 	"\x11checkpoint_timers\x18$ \x01(\v2 .lockd.lease.v1.CheckpointTimersH\x00R\x10checkpointTimers\x12P\n" +
-	"\x12remove_idle_leases\x18% \x01(\v2 .lockd.lease.v1.RemoveIdleLeasesH\x00R\x10removeIdleLeasesB\x04\n" +
+	"\x12remove_idle_leases\x18% \x01(\v2 .lockd.lease.v1.RemoveIdleLeasesH\x00R\x10removeIdleLeases\x126\n" +
+	"\bregister\x18& \x01(\v2\x18.lockd.lease.v1.RegisterH\x00R\bregister\x12M\n" +
+	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocksB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -5324,7 +5629,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x9a\x03\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x82\x04\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -5337,7 +5642,23 @@ const file_lease_proto_rawDesc = "" +
 	"\x13lock_group_decision\x18\t \x01(\x04R\x11lockGroupDecision\x12\x1f\n" +
 	"\vnames_owner\x18\n" +
 	" \x01(\bR\n" +
-	"namesOwner\"T\n" +
+	"namesOwner\x12$\n" +
+	"\x0efor_lock_group\x18\v \x01(\bR\fforLockGroup\x12@\n" +
+	"\fregistration\x18\f \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\"\x88\x01\n" +
+	"\bRegister\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
+	"\x06ticket\x18\x03 \x01(\x04R\x06ticket\x120\n" +
+	"\x03key\x18\x04 \x01(\v2\x1e.lockd.lease.v1.IdempotencyKeyR\x03key\"\xa1\x01\n" +
+	"\fRegistration\x12\x16\n" +
+	"\x06ticket\x18\x01 \x01(\x04R\x06ticket\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x19\n" +
+	"\bone_shot\x18\x04 \x01(\bR\aoneShot\x120\n" +
+	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\"V\n" +
+	"\x0fForgetLostLocks\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
+	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"T\n" +
 	"\n" +
 	"ReleaseRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -5515,7 +5836,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xb7\t\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x93\v\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -5553,7 +5874,12 @@ const file_lease_proto_rawDesc = "" +
 	"notedToken\x12\"\n" +
 	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\x12%\n" +
 	"\x0erelease_number\x18  \x01(\x04R\rreleaseNumber\x121\n" +
-	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\"\xdd\x01\n" +
+	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\x12\x16\n" +
+	"\x06ticket\x18\" \x01(\x04R\x06ticket\x12@\n" +
+	"\fregistration\x18# \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12&\n" +
+	"\x0fis_lease_remote\x18$ \x01(\bR\risLeaseRemote\x12\"\n" +
+	"\rhas_lost_lock\x18% \x01(\bR\vhasLostLock\x124\n" +
+	"\x16follows_forced_release\x18& \x01(\bR\x14followsForcedRelease\"\xdd\x01\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -5656,7 +5982,7 @@ const file_lease_proto_rawDesc = "" +
 	"\fCancelReason\x12\x14\n" +
 	"\x10CANCEL_WAIT_OVER\x10\x00\x12\x16\n" +
 	"\x12CANCEL_CLIENT_GONE\x10\x01\x12\x14\n" +
-	"\x10CANCEL_NODE_GONE\x10\x02*\xdc\x02\n" +
+	"\x10CANCEL_NODE_GONE\x10\x02*\xf4\x02\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\n" +
 	"\n" +
@@ -5681,7 +6007,8 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"GROUP_FULL\x10\x11\x12\x13\n" +
 	"\x0fTOO_MANY_LEASES\x10\x12\x12\x15\n" +
-	"\x11NEEDS_TRANSACTION\x10\x13*\x92\x01\n" +
+	"\x11NEEDS_TRANSACTION\x10\x13\x12\x16\n" +
+	"\x12NEEDS_REGISTRATION\x10\x14*\x92\x01\n" +
 	"\tEventType\x12\x12\n" +
 	"\x0eEVENT_ACQUIRED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_RELEASED\x10\x01\x12\x11\n" +
@@ -5704,7 +6031,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
@@ -5725,51 +6052,54 @@ var file_lease_proto_goTypes = []any{
 	(*LockRequest)(nil),           // 16: lockd.lease.v1.LockRequest
 	(*Attempt)(nil),               // 17: lockd.lease.v1.Attempt
 	(*Acquire)(nil),               // 18: lockd.lease.v1.Acquire
-	(*ReleaseRef)(nil),            // 19: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 20: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 21: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 22: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 23: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 24: lockd.lease.v1.Decide
-	(*Finish)(nil),                // 25: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 26: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 27: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 28: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 29: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 30: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 31: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 32: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 33: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 34: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 35: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 36: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 37: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 38: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 39: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 40: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 41: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 42: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 43: lockd.lease.v1.CheckpointTimers
-	(*PromiseCheckpoint)(nil),     // 44: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 45: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 46: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 47: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 48: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 49: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 50: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 51: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 52: lockd.lease.v1.Import
-	(*Activate)(nil),              // 53: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 54: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 55: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 56: lockd.lease.v1.Discard
-	(*Result)(nil),                // 57: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 58: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 59: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 60: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 61: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 62: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 63: lockd.lease.v1.Event
+	(*Register)(nil),              // 19: lockd.lease.v1.Register
+	(*Registration)(nil),          // 20: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 21: lockd.lease.v1.ForgetLostLocks
+	(*ReleaseRef)(nil),            // 22: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 23: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 24: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 25: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 26: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 27: lockd.lease.v1.Decide
+	(*Finish)(nil),                // 28: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 29: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 30: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 31: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 32: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 33: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 34: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 35: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 36: lockd.lease.v1.RemoveIdleLeases
+	(*Cancel)(nil),                // 37: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 38: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 39: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 40: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 41: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 42: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 43: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 44: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 45: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 46: lockd.lease.v1.CheckpointTimers
+	(*PromiseCheckpoint)(nil),     // 47: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 48: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 49: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 50: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 51: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 52: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 53: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 54: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 55: lockd.lease.v1.Import
+	(*Activate)(nil),              // 56: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 57: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 58: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 59: lockd.lease.v1.Discard
+	(*Result)(nil),                // 60: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 61: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 62: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 63: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 64: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 65: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 66: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	9,   // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -5778,105 +6108,111 @@ var file_lease_proto_depIdxs = []int32{
 	12,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
 	15,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	18,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	20,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	34,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	35,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	39,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	40,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	41,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	47,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	22,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	24,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	25,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	26,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	28,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	29,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	31,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	51,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	52,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	53,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	54,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	55,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	56,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	49,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	36,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	37,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	23,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	37,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	38,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	42,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	43,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	44,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	50,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	25,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	27,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	28,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	29,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	31,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	32,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	34,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	54,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	55,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	56,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	57,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	58,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	59,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	52,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	39,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	40,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	13,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	43,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	33,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	11,  // 32: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	11,  // 33: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 34: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	14,  // 35: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 36: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	14,  // 37: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	16,  // 38: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	17,  // 39: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	6,   // 40: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	19,  // 41: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	1,   // 42: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	21,  // 43: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	18,  // 44: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	21,  // 45: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	2,   // 46: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	23,  // 47: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	4,   // 48: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	7,   // 49: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	21,  // 50: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	23,  // 51: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	17,  // 52: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	27,  // 53: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	30,  // 54: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	58,  // 55: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	32,  // 56: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	32,  // 57: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	7,   // 58: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	17,  // 59: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	3,   // 60: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	38,  // 61: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	7,   // 62: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	7,   // 63: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	42,  // 64: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	7,   // 65: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	45,  // 66: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	46,  // 67: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	44,  // 68: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	42,  // 69: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	48,  // 70: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	11,  // 71: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	50,  // 72: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	50,  // 73: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	50,  // 74: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	50,  // 75: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	50,  // 76: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	50,  // 77: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	4,   // 78: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	58,  // 79: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	58,  // 80: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	7,   // 81: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	7,   // 82: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	17,  // 83: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	21,  // 84: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	61,  // 85: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	38,  // 86: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	0,   // 87: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 88: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	6,   // 89: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 90: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	6,   // 91: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 92: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	59,  // 93: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	60,  // 94: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	6,   // 95: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	58,  // 96: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	58,  // 97: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	5,   // 98: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 99: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	100, // [100:100] is the sub-list for method output_type
-	100, // [100:100] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	46,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	36,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	19,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	21,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	11,  // 34: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	11,  // 35: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 36: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	14,  // 37: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 38: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	14,  // 39: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	16,  // 40: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	17,  // 41: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	6,   // 42: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	20,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	9,   // 44: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	61,  // 45: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	22,  // 46: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	1,   // 47: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	24,  // 48: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	18,  // 49: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	24,  // 50: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	2,   // 51: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	26,  // 52: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	4,   // 53: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	7,   // 54: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	24,  // 55: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	26,  // 56: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	17,  // 57: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	30,  // 58: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	33,  // 59: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	61,  // 60: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	35,  // 61: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	35,  // 62: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	7,   // 63: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	17,  // 64: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	3,   // 65: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	41,  // 66: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	7,   // 67: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	7,   // 68: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	45,  // 69: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	7,   // 70: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	48,  // 71: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	49,  // 72: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	47,  // 73: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	45,  // 74: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	51,  // 75: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	11,  // 76: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	53,  // 77: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	53,  // 78: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	53,  // 79: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	53,  // 80: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	53,  // 81: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	53,  // 82: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	4,   // 83: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	61,  // 84: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	61,  // 85: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	7,   // 86: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	7,   // 87: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	17,  // 88: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	24,  // 89: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	64,  // 90: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	41,  // 91: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	20,  // 92: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 93: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 94: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	6,   // 95: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 96: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	6,   // 97: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 98: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	62,  // 99: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	63,  // 100: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	6,   // 101: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	61,  // 102: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	61,  // 103: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	5,   // 104: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 105: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -5914,18 +6250,20 @@ func file_lease_proto_init() {
 		(*Command_EndLostLeases)(nil),
 		(*Command_CheckpointTimers)(nil),
 		(*Command_RemoveIdleLeases)(nil),
+		(*Command_Register)(nil),
+		(*Command_ForgetLostLocks)(nil),
 	}
-	file_lease_proto_msgTypes[29].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[33].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[53].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[32].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[36].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[56].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   58,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -485,6 +485,7 @@ type Request struct {
 	//	*Request_Deadlocks
 	//	*Request_Acquire
 	//	*Request_FullNotice
+	//	*Request_ConfirmLease
 	Ask           isRequest_Ask `protobuf_oneof:"ask"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -766,6 +767,15 @@ func (x *Request) GetFullNotice() *FullNotice {
 	return nil
 }
 
+func (x *Request) GetConfirmLease() *ConfirmLeaseQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_ConfirmLease); ok {
+			return x.ConfirmLease
+		}
+	}
+	return nil
+}
+
 type isRequest_Ask interface {
 	isRequest_Ask()
 }
@@ -871,6 +881,10 @@ type Request_FullNotice struct {
 	FullNotice *FullNotice `protobuf:"bytes,27,opt,name=full_notice,json=fullNotice,proto3,oneof"`
 }
 
+type Request_ConfirmLease struct {
+	ConfirmLease *ConfirmLeaseQuery `protobuf:"bytes,28,opt,name=confirm_lease,json=confirmLease,proto3,oneof"` // since format 6
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -921,6 +935,8 @@ func (*Request_Acquire) isRequest_Ask() {}
 
 func (*Request_FullNotice) isRequest_Ask() {}
 
+func (*Request_ConfirmLease) isRequest_Ask() {}
+
 // AcquireQuery asks the home group of a lease to acquire locks in another group without a
 // transaction. The answer is a Result.
 type AcquireQuery struct {
@@ -967,6 +983,63 @@ func (x *AcquireQuery) GetCommand() *leasepb.Command {
 	return nil
 }
 
+// ConfirmLeaseQuery asks the home group whether a lease is alive, for an acquire in another group (R29).
+// The answer is a Result: LEASE_NOT_FOUND, also for a fenced lease, or OK with the attributes of the lease
+// and its remaining time. If the lease has lost one of the granted locks under a smaller token, the leader
+// first removes it from the lost locks (R24). The query may be repeated.
+type ConfirmLeaseQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Lease []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	// Only namespace, lock and token are used. A lock with token 0 changes nothing, and may set has_lost_lock.
+	Grants        []*leasepb.Grant `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmLeaseQuery) Reset() {
+	*x = ConfirmLeaseQuery{}
+	mi := &file_shard_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmLeaseQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmLeaseQuery) ProtoMessage() {}
+
+func (x *ConfirmLeaseQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmLeaseQuery.ProtoReflect.Descriptor instead.
+func (*ConfirmLeaseQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ConfirmLeaseQuery) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *ConfirmLeaseQuery) GetGrants() []*leasepb.Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
 // FullNotice says that the sender has used up its memory budget. Every node takes it, and
 // responds with an empty Adopted. Nodes of earlier versions refuse it.
 type FullNotice struct {
@@ -979,7 +1052,7 @@ type FullNotice struct {
 
 func (x *FullNotice) Reset() {
 	*x = FullNotice{}
-	mi := &file_shard_proto_msgTypes[2]
+	mi := &file_shard_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1064,7 @@ func (x *FullNotice) String() string {
 func (*FullNotice) ProtoMessage() {}
 
 func (x *FullNotice) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[2]
+	mi := &file_shard_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1077,7 @@ func (x *FullNotice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullNotice.ProtoReflect.Descriptor instead.
 func (*FullNotice) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{2}
+	return file_shard_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FullNotice) GetGroupBytes() int64 {
@@ -1024,7 +1097,7 @@ type AdoptedQuery struct {
 
 func (x *AdoptedQuery) Reset() {
 	*x = AdoptedQuery{}
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1109,7 @@ func (x *AdoptedQuery) String() string {
 func (*AdoptedQuery) ProtoMessage() {}
 
 func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1122,7 @@ func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptedQuery.ProtoReflect.Descriptor instead.
 func (*AdoptedQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{3}
+	return file_shard_proto_rawDescGZIP(), []int{4}
 }
 
 type Adopted struct {
@@ -1062,7 +1135,7 @@ type Adopted struct {
 
 func (x *Adopted) Reset() {
 	*x = Adopted{}
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1147,7 @@ func (x *Adopted) String() string {
 func (*Adopted) ProtoMessage() {}
 
 func (x *Adopted) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1160,7 @@ func (x *Adopted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopted.ProtoReflect.Descriptor instead.
 func (*Adopted) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{4}
+	return file_shard_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Adopted) GetIndex() uint64 {
@@ -1122,7 +1195,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1207,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1220,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{5}
+	return file_shard_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -1212,7 +1285,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1297,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1310,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{6}
+	return file_shard_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -1270,7 +1343,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1355,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1368,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{7}
+	return file_shard_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -1316,7 +1389,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1328,7 +1401,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1341,7 +1414,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{8}
+	return file_shard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -1371,7 +1444,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1456,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1469,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -1447,7 +1520,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1532,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1545,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -1516,7 +1589,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1601,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1614,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -1565,7 +1638,7 @@ func (x *TransactionQuery) GetAbort() bool {
 	return false
 }
 
-// RemoteLeaseQuery requests the locks that a remote lease holds in some namespaces.
+// RemoteLeaseQuery requests the locks that a remote lease holds or waits for in some namespaces.
 type RemoteLeaseQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -1576,7 +1649,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1661,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1674,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -1627,7 +1700,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1639,7 +1712,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1652,7 +1725,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -1667,7 +1740,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1752,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1765,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -1718,7 +1791,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1730,7 +1803,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1743,7 +1816,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 type NamespacesQuery struct {
@@ -1756,7 +1829,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1841,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1854,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -1826,7 +1899,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1911,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1924,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -2132,7 +2205,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2217,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2230,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -2193,7 +2266,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2278,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2291,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -2262,7 +2335,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2347,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2360,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -2327,7 +2400,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2339,7 +2412,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2352,7 +2425,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -2425,7 +2498,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2437,7 +2510,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2523,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -2507,7 +2580,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2519,7 +2592,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2532,7 +2605,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -2566,7 +2639,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2578,7 +2651,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2591,7 +2664,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -2615,7 +2688,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2700,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2713,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -2694,7 +2767,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2779,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2792,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -2773,7 +2846,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2858,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2871,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -2818,7 +2891,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2903,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +2916,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -2866,7 +2939,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2878,7 +2951,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2891,7 +2964,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -2955,7 +3028,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3040,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3053,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -3298,7 +3371,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3383,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3396,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -3370,7 +3443,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3455,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3468,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3459,7 +3532,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3544,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3557,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -3532,7 +3605,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3617,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3630,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -3666,7 +3739,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3678,7 +3751,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3764,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -3742,7 +3815,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3827,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3840,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -3803,7 +3876,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3815,7 +3888,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3828,7 +3901,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -3860,7 +3933,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +3945,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +3958,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -3931,7 +4004,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4016,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4029,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -3997,7 +4070,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4082,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4095,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -4044,7 +4117,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4056,7 +4129,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4069,7 +4142,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Access) GetSecured() bool {
@@ -4107,7 +4180,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4192,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4205,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AccessToken) GetId() string {
@@ -4188,7 +4261,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4273,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4286,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -4247,7 +4320,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4332,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4345,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -4335,7 +4408,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4347,7 +4420,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4360,7 +4433,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -4390,7 +4463,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4475,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4488,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -4470,7 +4543,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4482,7 +4555,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4495,7 +4568,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -4583,7 +4656,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4595,7 +4668,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4681,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Node) GetId() uint64 {
@@ -4716,7 +4789,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4801,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4814,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -4785,7 +4858,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +4870,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +4883,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -4846,7 +4919,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4858,7 +4931,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4871,7 +4944,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -4898,7 +4971,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4910,7 +4983,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4923,7 +4996,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -4951,7 +5024,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4963,7 +5036,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4976,7 +5049,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -5003,7 +5076,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5088,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5101,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -5075,7 +5148,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5087,7 +5160,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5100,7 +5173,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Change) GetId() uint64 {
@@ -5281,7 +5354,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5293,7 +5366,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5306,7 +5379,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -5329,7 +5402,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5341,7 +5414,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5354,7 +5427,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -5395,7 +5468,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5407,7 +5480,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5420,7 +5493,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -5441,7 +5514,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5526,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5539,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5493,7 +5566,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5505,7 +5578,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5518,7 +5591,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5546,7 +5619,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +5631,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +5644,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5646,7 +5719,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5658,7 +5731,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5671,7 +5744,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5696,7 +5769,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5708,7 +5781,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5721,7 +5794,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5770,7 +5843,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5855,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5868,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -5847,7 +5920,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +5932,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5945,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -6072,7 +6145,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6157,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6170,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -6151,7 +6224,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6163,7 +6236,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6176,7 +6249,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 type Changes struct {
@@ -6192,7 +6265,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6277,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6217,7 +6290,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -6267,7 +6340,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6279,7 +6352,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6292,7 +6365,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -6329,7 +6402,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6341,7 +6414,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6354,7 +6427,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -6406,7 +6479,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6491,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6504,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6480,7 +6553,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6492,7 +6565,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6505,7 +6578,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 type ChangeMember struct {
@@ -6522,7 +6595,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6534,7 +6607,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6547,7 +6620,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6610,7 +6683,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6622,7 +6695,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6635,7 +6708,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6704,7 +6777,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6716,7 +6789,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6729,7 +6802,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6751,7 +6824,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6763,7 +6836,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6776,7 +6849,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -6804,7 +6877,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6816,7 +6889,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6829,7 +6902,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -6864,7 +6937,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6949,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +6962,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -6918,7 +6991,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6930,7 +7003,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6943,7 +7016,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -6989,7 +7062,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7001,7 +7074,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7014,7 +7087,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -7055,7 +7128,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7067,7 +7140,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7080,7 +7153,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -7108,7 +7181,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7120,7 +7193,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7133,7 +7206,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -7147,7 +7220,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xbb\f\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x88\r\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -7180,10 +7253,14 @@ const file_shard_proto_rawDesc = "" +
 	"\tdeadlocks\x18\x19 \x01(\v2!.lockd.sharding.v1.DeadlocksQueryH\x00R\tdeadlocks\x12;\n" +
 	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquire\x12@\n" +
 	"\vfull_notice\x18\x1b \x01(\v2\x1d.lockd.sharding.v1.FullNoticeH\x00R\n" +
-	"fullNoticeB\x05\n" +
+	"fullNotice\x12K\n" +
+	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLeaseB\x05\n" +
 	"\x03ask\"A\n" +
 	"\fAcquireQuery\x121\n" +
-	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"-\n" +
+	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"X\n" +
+	"\x11ConfirmLeaseQuery\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
+	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"-\n" +
 	"\n" +
 	"FullNotice\x12\x1f\n" +
 	"\vgroup_bytes\x18\x01 \x01(\x03R\n" +
@@ -7762,7 +7839,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7773,231 +7850,235 @@ var file_shard_proto_goTypes = []any{
 	(BackupStep)(0),              // 6: lockd.sharding.v1.BackupStep
 	(*Request)(nil),              // 7: lockd.sharding.v1.Request
 	(*AcquireQuery)(nil),         // 8: lockd.sharding.v1.AcquireQuery
-	(*FullNotice)(nil),           // 9: lockd.sharding.v1.FullNotice
-	(*AdoptedQuery)(nil),         // 10: lockd.sharding.v1.AdoptedQuery
-	(*Adopted)(nil),              // 11: lockd.sharding.v1.Adopted
-	(*LockQuery)(nil),            // 12: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),          // 13: lockd.sharding.v1.EventsQuery
-	(*LeaseQuery)(nil),           // 14: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),            // 15: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),           // 16: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),          // 17: lockd.sharding.v1.LeasesQuery
-	(*TransactionQuery)(nil),     // 18: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),     // 19: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),    // 20: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),           // 21: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),       // 22: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),      // 23: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),               // 24: lockd.sharding.v1.Answer
-	(*Events)(nil),               // 25: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),   // 26: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),             // 27: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),  // 28: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),              // 29: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),              // 30: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),             // 31: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),              // 32: lockd.sharding.v1.Renewal
-	(*Page)(nil),                 // 33: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),            // 34: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),             // 35: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),      // 36: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),        // 37: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),            // 38: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),    // 39: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),         // 40: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),            // 41: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),           // 42: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),    // 43: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),      // 44: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),             // 45: lockd.sharding.v1.LeaseKey
-	(*RotateLeaseKey)(nil),       // 46: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),       // 47: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),               // 48: lockd.sharding.v1.Access
-	(*AccessToken)(nil),          // 49: lockd.sharding.v1.AccessToken
-	(*AccessGrant)(nil),          // 50: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),         // 51: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),            // 52: lockd.sharding.v1.Authority
-	(*Invitation)(nil),           // 53: lockd.sharding.v1.Invitation
-	(*Group)(nil),                // 54: lockd.sharding.v1.Group
-	(*Node)(nil),                 // 55: lockd.sharding.v1.Node
-	(*AddNode)(nil),              // 56: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),         // 57: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),            // 58: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),            // 59: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),           // 60: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 61: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 62: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 63: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 64: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 65: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 66: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 67: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 68: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 69: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 70: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 71: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 72: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 73: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 74: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 75: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 76: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 77: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 78: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 79: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 80: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 81: lockd.sharding.v1.Members
-	(*TransferLeaderQuery)(nil),  // 82: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 83: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 84: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 85: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 86: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 87: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 88: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 89: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 90: lockd.lease.v1.Command
-	(*leasepb.Result)(nil),       // 91: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 92: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 93: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 94: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 95: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 96: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 97: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 98: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 99: lockd.lease.v1.LostLock
+	(*ConfirmLeaseQuery)(nil),    // 9: lockd.sharding.v1.ConfirmLeaseQuery
+	(*FullNotice)(nil),           // 10: lockd.sharding.v1.FullNotice
+	(*AdoptedQuery)(nil),         // 11: lockd.sharding.v1.AdoptedQuery
+	(*Adopted)(nil),              // 12: lockd.sharding.v1.Adopted
+	(*LockQuery)(nil),            // 13: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),          // 14: lockd.sharding.v1.EventsQuery
+	(*LeaseQuery)(nil),           // 15: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),            // 16: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),           // 17: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),          // 18: lockd.sharding.v1.LeasesQuery
+	(*TransactionQuery)(nil),     // 19: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),     // 20: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),    // 21: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),           // 22: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),       // 23: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),      // 24: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),               // 25: lockd.sharding.v1.Answer
+	(*Events)(nil),               // 26: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),   // 27: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),             // 28: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),  // 29: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),              // 30: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),              // 31: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),             // 32: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),              // 33: lockd.sharding.v1.Renewal
+	(*Page)(nil),                 // 34: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),            // 35: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),             // 36: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),      // 37: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),        // 38: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),            // 39: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),    // 40: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),         // 41: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),            // 42: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),           // 43: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),    // 44: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),      // 45: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),             // 46: lockd.sharding.v1.LeaseKey
+	(*RotateLeaseKey)(nil),       // 47: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),       // 48: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),               // 49: lockd.sharding.v1.Access
+	(*AccessToken)(nil),          // 50: lockd.sharding.v1.AccessToken
+	(*AccessGrant)(nil),          // 51: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),         // 52: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),            // 53: lockd.sharding.v1.Authority
+	(*Invitation)(nil),           // 54: lockd.sharding.v1.Invitation
+	(*Group)(nil),                // 55: lockd.sharding.v1.Group
+	(*Node)(nil),                 // 56: lockd.sharding.v1.Node
+	(*AddNode)(nil),              // 57: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),         // 58: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),            // 59: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),            // 60: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),           // 61: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),         // 62: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),               // 63: lockd.sharding.v1.Change
+	(*QueueChange)(nil),          // 64: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),       // 65: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),         // 66: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),            // 67: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),            // 68: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                 // 69: lockd.sharding.v1.Move
+	(*OpenMove)(nil),             // 70: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),              // 71: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),          // 72: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),          // 73: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),        // 74: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),         // 75: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),              // 76: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),          // 77: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),            // 78: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),      // 79: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),         // 80: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),         // 81: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),              // 82: lockd.sharding.v1.Members
+	(*TransferLeaderQuery)(nil),  // 83: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),           // 84: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                // 85: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),   // 86: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),        // 87: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),          // 88: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),          // 89: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),       // 90: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 91: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),        // 92: lockd.lease.v1.Grant
+	(*leasepb.Result)(nil),       // 93: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 94: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 95: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 96: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 97: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 98: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 99: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 100: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 101: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
-	12,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	14,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	16,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	17,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	23,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	18,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	19,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	20,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	74,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	85,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	83,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	82,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	79,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	80,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	87,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	13,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	15,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
-	10,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	56,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	21,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	22,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	13,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	15,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	17,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	18,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	24,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	19,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	20,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	21,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	75,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	86,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	84,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	83,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	80,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	81,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	88,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	14,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	16,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	11,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
+	57,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	22,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	23,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	9,   // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
-	90,  // 23: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	30,  // 24: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	91,  // 25: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	31,  // 26: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	92,  // 27: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	93,  // 28: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	33,  // 29: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	73,  // 30: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	26,  // 31: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	27,  // 32: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	75,  // 33: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	86,  // 34: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	84,  // 35: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	81,  // 36: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	88,  // 37: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	25,  // 38: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	11,  // 39: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	34,  // 40: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	94,  // 41: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 42: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	95,  // 43: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	96,  // 44: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	28,  // 45: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	29,  // 46: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	97,  // 47: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	98,  // 48: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 49: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	32,  // 50: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 51: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	99,  // 52: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	92,  // 53: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	93,  // 54: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	97,  // 55: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	35,  // 56: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	36,  // 57: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	41,  // 58: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	61,  // 59: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	63,  // 60: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	64,  // 61: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	66,  // 62: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	67,  // 63: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	69,  // 64: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	70,  // 65: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	65,  // 66: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	56,  // 67: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	57,  // 68: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	60,  // 69: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	51,  // 70: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	46,  // 71: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	47,  // 72: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	43,  // 73: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	44,  // 74: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	58,  // 75: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	38,  // 76: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	49,  // 77: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	53,  // 78: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	54,  // 79: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 80: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	68,  // 81: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	48,  // 82: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	45,  // 83: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	52,  // 84: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	97,  // 85: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	49,  // 86: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	50,  // 87: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	49,  // 88: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	50,  // 89: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	52,  // 90: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	53,  // 91: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	97,  // 92: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	55,  // 93: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	55,  // 94: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 95: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 96: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	62,  // 97: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 98: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	54,  // 99: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	97,  // 100: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 101: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	68,  // 102: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 103: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	54,  // 104: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 105: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	71,  // 106: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	62,  // 107: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	68,  // 108: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	54,  // 109: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	55,  // 110: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	48,  // 111: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	45,  // 112: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	52,  // 113: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	53,  // 114: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	42,  // 115: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	39,  // 116: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	59,  // 117: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	40,  // 118: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	62,  // 119: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	68,  // 120: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	54,  // 121: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	55,  // 122: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	55,  // 123: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	97,  // 124: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	97,  // 125: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 126: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	127, // [127:127] is the sub-list for method output_type
-	127, // [127:127] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	10,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
+	9,   // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
+	91,  // 24: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	92,  // 25: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	31,  // 26: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	93,  // 27: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	32,  // 28: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	94,  // 29: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	95,  // 30: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	34,  // 31: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	74,  // 32: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	27,  // 33: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	28,  // 34: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	76,  // 35: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	87,  // 36: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	85,  // 37: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	82,  // 38: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	89,  // 39: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	26,  // 40: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	12,  // 41: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	35,  // 42: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	96,  // 43: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 44: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	97,  // 45: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	98,  // 46: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	29,  // 47: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	30,  // 48: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	99,  // 49: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	100, // 50: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 51: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	33,  // 52: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 53: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	101, // 54: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	94,  // 55: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	95,  // 56: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	99,  // 57: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	36,  // 58: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	37,  // 59: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	42,  // 60: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	62,  // 61: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	64,  // 62: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	65,  // 63: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	67,  // 64: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	68,  // 65: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	70,  // 66: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	71,  // 67: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	66,  // 68: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	57,  // 69: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	58,  // 70: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	61,  // 71: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	52,  // 72: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	47,  // 73: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	48,  // 74: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	44,  // 75: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	45,  // 76: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	59,  // 77: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	39,  // 78: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	50,  // 79: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	54,  // 80: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	55,  // 81: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	56,  // 82: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	69,  // 83: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	49,  // 84: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	46,  // 85: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	53,  // 86: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	99,  // 87: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	50,  // 88: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	51,  // 89: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	50,  // 90: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	51,  // 91: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	53,  // 92: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	54,  // 93: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	99,  // 94: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	56,  // 95: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	56,  // 96: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 97: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 98: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	63,  // 99: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 100: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	55,  // 101: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	99,  // 102: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 103: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	69,  // 104: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 105: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	55,  // 106: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	56,  // 107: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	72,  // 108: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	63,  // 109: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	69,  // 110: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	55,  // 111: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	56,  // 112: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	49,  // 113: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	46,  // 114: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	53,  // 115: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	54,  // 116: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	43,  // 117: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	40,  // 118: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	60,  // 119: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	41,  // 120: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	63,  // 121: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	69,  // 122: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	55,  // 123: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	56,  // 124: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	56,  // 125: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	99,  // 126: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	99,  // 127: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 128: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	129, // [129:129] is the sub-list for method output_type
+	129, // [129:129] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -8031,8 +8112,9 @@ func file_shard_proto_init() {
 		(*Request_Deadlocks)(nil),
 		(*Request_Acquire)(nil),
 		(*Request_FullNotice)(nil),
+		(*Request_ConfirmLease)(nil),
 	}
-	file_shard_proto_msgTypes[17].OneofWrappers = []any{
+	file_shard_proto_msgTypes[18].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -8051,7 +8133,7 @@ func file_shard_proto_init() {
 		(*Answer_Adopted)(nil),
 		(*Answer_Deadlocks)(nil),
 	}
-	file_shard_proto_msgTypes[30].OneofWrappers = []any{
+	file_shard_proto_msgTypes[31].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -8077,7 +8159,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
