@@ -175,6 +175,55 @@ func (Verdict) EnumDescriptor() ([]byte, []int) {
 	return file_lease_proto_rawDescGZIP(), []int{2}
 }
 
+type RoundKind int32
+
+const (
+	RoundKind_ROUND_AT_ONCE RoundKind = 0 // tries all namespaces in parallel
+	RoundKind_ROUND_WALK    RoundKind = 1 // queues in one namespace after the other
+	RoundKind_ROUND_PIVOT   RoundKind = 2 // queues in one namespace, then tries the others
+)
+
+// Enum value maps for RoundKind.
+var (
+	RoundKind_name = map[int32]string{
+		0: "ROUND_AT_ONCE",
+		1: "ROUND_WALK",
+		2: "ROUND_PIVOT",
+	}
+	RoundKind_value = map[string]int32{
+		"ROUND_AT_ONCE": 0,
+		"ROUND_WALK":    1,
+		"ROUND_PIVOT":   2,
+	}
+)
+
+func (x RoundKind) Enum() *RoundKind {
+	p := new(RoundKind)
+	*p = x
+	return p
+}
+
+func (x RoundKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RoundKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_lease_proto_enumTypes[3].Descriptor()
+}
+
+func (RoundKind) Type() protoreflect.EnumType {
+	return &file_lease_proto_enumTypes[3]
+}
+
+func (x RoundKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RoundKind.Descriptor instead.
+func (RoundKind) EnumDescriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{3}
+}
+
 type CancelReason int32
 
 const (
@@ -208,11 +257,11 @@ func (x CancelReason) String() string {
 }
 
 func (CancelReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[3].Descriptor()
+	return file_lease_proto_enumTypes[4].Descriptor()
 }
 
 func (CancelReason) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[3]
+	return &file_lease_proto_enumTypes[4]
 }
 
 func (x CancelReason) Number() protoreflect.EnumNumber {
@@ -221,7 +270,7 @@ func (x CancelReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CancelReason.Descriptor instead.
 func (CancelReason) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{3}
+	return file_lease_proto_rawDescGZIP(), []int{4}
 }
 
 type Code int32
@@ -311,11 +360,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[4].Descriptor()
+	return file_lease_proto_enumTypes[5].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[4]
+	return &file_lease_proto_enumTypes[5]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -324,7 +373,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 type EventType int32
@@ -372,11 +421,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[5].Descriptor()
+	return file_lease_proto_enumTypes[6].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[5]
+	return &file_lease_proto_enumTypes[6]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -385,7 +434,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{5}
+	return file_lease_proto_rawDescGZIP(), []int{6}
 }
 
 type MetadataPair struct {
@@ -2467,7 +2516,8 @@ type Decide struct {
 	BlockedBy   []*LockRef             `protobuf:"bytes,6,rep,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"` // ABORT with LOCK_HELD
 	// For an ABORT because an acquire without a wait was refused: attempts that wait, and
 	// may have joined the transaction since, continue.
-	TryLocksOnly  bool `protobuf:"varint,7,opt,name=try_locks_only,json=tryLocksOnly,proto3" json:"try_locks_only,omitempty"`
+	TryLocksOnly  bool   `protobuf:"varint,7,opt,name=try_locks_only,json=tryLocksOnly,proto3" json:"try_locks_only,omitempty"`
+	NextRound     *Round `protobuf:"bytes,8,opt,name=next_round,json=nextRound,proto3" json:"next_round,omitempty"` // RESTART; since format 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2551,6 +2601,143 @@ func (x *Decide) GetTryLocksOnly() bool {
 	return false
 }
 
+func (x *Decide) GetNextRound() *Round {
+	if x != nil {
+		return x.NextRound
+	}
+	return nil
+}
+
+// Round is what a new coordinator must know to continue a round of a transaction (R17).
+type Round struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Kind           RoundKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=lockd.lease.v1.RoundKind" json:"kind,omitempty"`
+	PivotNamespace string                 `protobuf:"bytes,2,opt,name=pivot_namespace,json=pivotNamespace,proto3" json:"pivot_namespace,omitempty"` // in which a ROUND_PIVOT queues
+	AgeMs          int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                           // for how long the request has waited, at least
+	PatienceMs     int64                  `protobuf:"varint,4,opt,name=patience_ms,json=patienceMs,proto3" json:"patience_ms,omitempty"`            // for how long the round may still wait with intents
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Round) Reset() {
+	*x = Round{}
+	mi := &file_lease_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Round) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Round) ProtoMessage() {}
+
+func (x *Round) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Round.ProtoReflect.Descriptor instead.
+func (*Round) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Round) GetKind() RoundKind {
+	if x != nil {
+		return x.Kind
+	}
+	return RoundKind_ROUND_AT_ONCE
+}
+
+func (x *Round) GetPivotNamespace() string {
+	if x != nil {
+		return x.PivotNamespace
+	}
+	return ""
+}
+
+func (x *Round) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *Round) GetPatienceMs() int64 {
+	if x != nil {
+		return x.PatienceMs
+	}
+	return 0
+}
+
+// RoundCheckpoint updates the times of a round.
+type RoundCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Transaction   *TransactionID         `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	AgeMs         int64                  `protobuf:"varint,2,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	PatienceMs    int64                  `protobuf:"varint,3,opt,name=patience_ms,json=patienceMs,proto3" json:"patience_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoundCheckpoint) Reset() {
+	*x = RoundCheckpoint{}
+	mi := &file_lease_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoundCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoundCheckpoint) ProtoMessage() {}
+
+func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
+func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RoundCheckpoint) GetTransaction() *TransactionID {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
+func (x *RoundCheckpoint) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *RoundCheckpoint) GetPatienceMs() int64 {
+	if x != nil {
+		return x.PatienceMs
+	}
+	return 0
+}
+
 // Finish sends a decision to a participant. Intents of the transaction in the namespace
 // become holders if their token is listed here; the others are removed.
 type Finish struct {
@@ -2570,7 +2757,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2769,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2782,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -2657,7 +2844,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2856,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2869,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -2703,7 +2890,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2715,7 +2902,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2728,7 +2915,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -2767,7 +2954,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2966,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2979,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -2848,7 +3035,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +3047,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2873,7 +3060,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -2895,7 +3082,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3094,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3107,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -2962,7 +3149,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3161,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2987,7 +3174,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -3008,7 +3195,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3207,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3220,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -3068,7 +3255,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3267,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3280,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -3132,7 +3319,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3144,7 +3331,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3157,7 +3344,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -3224,7 +3411,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3423,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3436,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -3293,7 +3480,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3492,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3505,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -3354,7 +3541,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3366,7 +3553,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3379,7 +3566,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -3408,7 +3595,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +3607,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +3620,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3482,7 +3669,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3494,7 +3681,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3507,7 +3694,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3562,7 +3749,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3761,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3774,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3607,7 +3794,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3806,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3819,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3652,7 +3839,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3851,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3864,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -3701,13 +3888,14 @@ type CheckpointTimers struct {
 	Leases        []*LeaseCheckpoint     `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
 	LockDelays    []*LockDelayCheckpoint `protobuf:"bytes,2,rep,name=lock_delays,json=lockDelays,proto3" json:"lock_delays,omitempty"`
 	Promises      []*PromiseCheckpoint   `protobuf:"bytes,3,rep,name=promises,proto3" json:"promises,omitempty"` // since format 6
+	Rounds        []*RoundCheckpoint     `protobuf:"bytes,4,rep,name=rounds,proto3" json:"rounds,omitempty"`     // since format 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3907,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3920,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -3756,6 +3944,13 @@ func (x *CheckpointTimers) GetPromises() []*PromiseCheckpoint {
 	return nil
 }
 
+func (x *CheckpointTimers) GetRounds() []*RoundCheckpoint {
+	if x != nil {
+		return x.Rounds
+	}
+	return nil
+}
+
 // PromiseCheckpoint lowers the promised_ms of a lease's last ChangeLease to what is left of it.
 type PromiseCheckpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3767,7 +3962,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3779,7 +3974,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3792,7 +3987,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -3819,7 +4014,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3831,7 +4026,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3844,7 +4039,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -3871,7 +4066,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3883,7 +4078,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3896,7 +4091,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -3923,7 +4118,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3935,7 +4130,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3948,7 +4143,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -3969,7 +4164,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4176,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4189,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4028,7 +4223,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4235,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4248,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4069,7 +4264,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4081,7 +4276,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4094,7 +4289,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4121,7 +4316,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4133,7 +4328,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4146,7 +4341,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4173,7 +4368,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4380,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4393,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Import) GetMove() *Move {
@@ -4248,7 +4443,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4260,7 +4455,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4273,7 +4468,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4307,7 +4502,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4514,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4527,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4352,7 +4547,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4364,7 +4559,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4377,7 +4572,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4397,7 +4592,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4604,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4617,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4491,7 +4686,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4698,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4711,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Result) GetCode() Code {
@@ -4788,7 +4983,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4800,7 +4995,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4813,7 +5008,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -4890,7 +5085,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5097,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5110,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -4989,21 +5184,24 @@ func (x *Holder) GetIsFenced() bool {
 }
 
 type Waiter struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
-	Mode          Mode                   `protobuf:"varint,3,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
-	Permits       int64                  `protobuf:"varint,4,opt,name=permits,proto3" json:"permits,omitempty"`
-	Position      int64                  `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`                   // from 1
-	AtUnixMs      int64                  `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // when it was queued; 0 if that is not known
-	Metadata      []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Lease    []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Owner    string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode     Mode                   `protobuf:"varint,3,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
+	Permits  int64                  `protobuf:"varint,4,opt,name=permits,proto3" json:"permits,omitempty"`
+	Position int64                  `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`                   // from 1
+	AtUnixMs int64                  `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // when it was queued; 0 if that is not known
+	Metadata []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	// In lists of waits, one of these identifies the request among those of its lease.
+	TransactionNumber uint64 `protobuf:"varint,8,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"` // for a Prepare or an intent
+	ArrivalNumber     uint64 `protobuf:"varint,9,opt,name=arrival_number,json=arrivalNumber,proto3" json:"arrival_number,omitempty"`             // for an acquire; unique within the namespace
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5213,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5226,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5080,6 +5278,20 @@ func (x *Waiter) GetMetadata() []*MetadataPair {
 	return nil
 }
 
+func (x *Waiter) GetTransactionNumber() uint64 {
+	if x != nil {
+		return x.TransactionNumber
+	}
+	return 0
+}
+
+func (x *Waiter) GetArrivalNumber() uint64 {
+	if x != nil {
+		return x.ArrivalNumber
+	}
+	return 0
+}
+
 type LockView struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Namespace       string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -5101,13 +5313,15 @@ type LockView struct {
 	NextPermits     int64                  `protobuf:"varint,17,opt,name=next_permits,json=nextPermits,proto3" json:"next_permits,omitempty"`    // that the first request of the queue wants; only in lists of waits
 	HoldersAfter    uint64                 `protobuf:"varint,18,opt,name=holders_after,json=holdersAfter,proto3" json:"holders_after,omitempty"` // holders up to this token are left out
 	MoreHolders     bool                   `protobuf:"varint,19,opt,name=more_holders,json=moreHolders,proto3" json:"more_holders,omitempty"`    // others follow the last of holders; not in lists of waits
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The multi-lock that has reserved the lock, or heads its queue and blocks the waiter; only in lists of waits.
+	Ahead         *Waiter `protobuf:"bytes,20,opt,name=ahead,proto3" json:"ahead,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5119,7 +5333,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5132,7 +5346,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -5268,6 +5482,13 @@ func (x *LockView) GetMoreHolders() bool {
 	return false
 }
 
+func (x *LockView) GetAhead() *Waiter {
+	if x != nil {
+		return x.Ahead
+	}
+	return nil
+}
+
 type LeaseView struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Lease            []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -5290,7 +5511,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5523,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5536,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5436,7 +5657,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5448,7 +5669,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5461,7 +5682,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5694,7 +5915,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05token\x18\x03 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\x05 \x01(\x03R\batUnixMs\"\xd0\x02\n" +
+	"at_unix_ms\x18\x05 \x01(\x03R\batUnixMs\"\x86\x03\n" +
 	"\x06Decide\x12?\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x1d.lockd.lease.v1.TransactionIDR\vtransaction\x121\n" +
 	"\averdict\x18\x02 \x01(\x0e2\x17.lockd.lease.v1.VerdictR\averdict\x122\n" +
@@ -5703,7 +5924,20 @@ const file_lease_proto_rawDesc = "" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x126\n" +
 	"\n" +
 	"blocked_by\x18\x06 \x03(\v2\x17.lockd.lease.v1.LockRefR\tblockedBy\x12$\n" +
-	"\x0etry_locks_only\x18\a \x01(\bR\ftryLocksOnly\"\xab\x02\n" +
+	"\x0etry_locks_only\x18\a \x01(\bR\ftryLocksOnly\x124\n" +
+	"\n" +
+	"next_round\x18\b \x01(\v2\x15.lockd.lease.v1.RoundR\tnextRound\"\x97\x01\n" +
+	"\x05Round\x12-\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x19.lockd.lease.v1.RoundKindR\x04kind\x12'\n" +
+	"\x0fpivot_namespace\x18\x02 \x01(\tR\x0epivotNamespace\x12\x15\n" +
+	"\x06age_ms\x18\x03 \x01(\x03R\x05ageMs\x12\x1f\n" +
+	"\vpatience_ms\x18\x04 \x01(\x03R\n" +
+	"patienceMs\"\x8a\x01\n" +
+	"\x0fRoundCheckpoint\x12?\n" +
+	"\vtransaction\x18\x01 \x01(\v2\x1d.lockd.lease.v1.TransactionIDR\vtransaction\x12\x15\n" +
+	"\x06age_ms\x18\x02 \x01(\x03R\x05ageMs\x12\x1f\n" +
+	"\vpatience_ms\x18\x03 \x01(\x03R\n" +
+	"patienceMs\"\xab\x02\n" +
 	"\x06Finish\x12?\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x1d.lockd.lease.v1.TransactionIDR\vtransaction\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\fR\x05lease\x12\x1c\n" +
@@ -5789,12 +6023,13 @@ const file_lease_proto_rawDesc = "" +
 	"\x05locks\x18\x01 \x03(\v2\x1c.lockd.lease.v1.LockDelayRefR\x05locks\"Q\n" +
 	"\fLockDelayRef\x12+\n" +
 	"\x04lock\x18\x01 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xd0\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x89\x02\n" +
 	"\x10CheckpointTimers\x127\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1f.lockd.lease.v1.LeaseCheckpointR\x06leases\x12D\n" +
 	"\vlock_delays\x18\x02 \x03(\v2#.lockd.lease.v1.LockDelayCheckpointR\n" +
 	"lockDelays\x12=\n" +
-	"\bpromises\x18\x03 \x03(\v2!.lockd.lease.v1.PromiseCheckpointR\bpromises\"L\n" +
+	"\bpromises\x18\x03 \x03(\v2!.lockd.lease.v1.PromiseCheckpointR\bpromises\x127\n" +
+	"\x06rounds\x18\x04 \x03(\v2\x1f.lockd.lease.v1.RoundCheckpointR\x06rounds\"L\n" +
 	"\x11PromiseCheckpoint\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12!\n" +
 	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs\"J\n" +
@@ -5903,7 +6138,7 @@ const file_lease_proto_rawDesc = "" +
 	"\bheard_ms\x18\t \x01(\x03H\x00R\aheardMs\x88\x01\x01\x12\x1b\n" +
 	"\tis_fenced\x18\n" +
 	" \x01(\bR\bisFencedB\v\n" +
-	"\t_heard_ms\"\xec\x01\n" +
+	"\t_heard_ms\"\xc2\x02\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -5912,7 +6147,9 @@ const file_lease_proto_rawDesc = "" +
 	"\bposition\x18\x05 \x01(\x03R\bposition\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x128\n" +
-	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\"\x8b\x05\n" +
+	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12-\n" +
+	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12%\n" +
+	"\x0earrival_number\x18\t \x01(\x04R\rarrivalNumber\"\xb9\x05\n" +
 	"\bLockView\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -5934,7 +6171,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x05found\x18\x0f \x01(\bR\x05found\x12!\n" +
 	"\fnext_permits\x18\x11 \x01(\x03R\vnextPermits\x12#\n" +
 	"\rholders_after\x18\x12 \x01(\x04R\fholdersAfter\x12!\n" +
-	"\fmore_holders\x18\x13 \x01(\bR\vmoreHolders\"\xfb\x03\n" +
+	"\fmore_holders\x18\x13 \x01(\bR\vmoreHolders\x12,\n" +
+	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\"\xfb\x03\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -5978,7 +6216,12 @@ const file_lease_proto_rawDesc = "" +
 	"\aVerdict\x12\x12\n" +
 	"\x0eVERDICT_COMMIT\x10\x00\x12\x11\n" +
 	"\rVERDICT_ABORT\x10\x01\x12\x13\n" +
-	"\x0fVERDICT_RESTART\x10\x02*R\n" +
+	"\x0fVERDICT_RESTART\x10\x02*?\n" +
+	"\tRoundKind\x12\x11\n" +
+	"\rROUND_AT_ONCE\x10\x00\x12\x0e\n" +
+	"\n" +
+	"ROUND_WALK\x10\x01\x12\x0f\n" +
+	"\vROUND_PIVOT\x10\x02*R\n" +
 	"\fCancelReason\x12\x14\n" +
 	"\x10CANCEL_WAIT_OVER\x10\x00\x12\x16\n" +
 	"\x12CANCEL_CLIENT_GONE\x10\x01\x12\x14\n" +
@@ -6030,189 +6273,197 @@ func file_lease_proto_rawDescGZIP() []byte {
 	return file_lease_proto_rawDescData
 }
 
-var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
 	(Verdict)(0),                  // 2: lockd.lease.v1.Verdict
-	(CancelReason)(0),             // 3: lockd.lease.v1.CancelReason
-	(Code)(0),                     // 4: lockd.lease.v1.Code
-	(EventType)(0),                // 5: lockd.lease.v1.EventType
-	(*MetadataPair)(nil),          // 6: lockd.lease.v1.MetadataPair
-	(*LockRef)(nil),               // 7: lockd.lease.v1.LockRef
-	(*Command)(nil),               // 8: lockd.lease.v1.Command
-	(*IdempotencyKey)(nil),        // 9: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 10: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 11: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 12: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 13: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 14: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 15: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 16: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 17: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 18: lockd.lease.v1.Acquire
-	(*Register)(nil),              // 19: lockd.lease.v1.Register
-	(*Registration)(nil),          // 20: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 21: lockd.lease.v1.ForgetLostLocks
-	(*ReleaseRef)(nil),            // 22: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 23: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 24: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 25: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 26: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 27: lockd.lease.v1.Decide
-	(*Finish)(nil),                // 28: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 29: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 30: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 31: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 32: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 33: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 34: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 35: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 36: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 37: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 38: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 39: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 40: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 41: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 42: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 43: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 44: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 45: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 46: lockd.lease.v1.CheckpointTimers
-	(*PromiseCheckpoint)(nil),     // 47: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 48: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 49: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 50: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 51: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 52: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 53: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 54: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 55: lockd.lease.v1.Import
-	(*Activate)(nil),              // 56: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 57: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 58: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 59: lockd.lease.v1.Discard
-	(*Result)(nil),                // 60: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 61: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 62: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 63: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 64: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 65: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 66: lockd.lease.v1.Event
+	(RoundKind)(0),                // 3: lockd.lease.v1.RoundKind
+	(CancelReason)(0),             // 4: lockd.lease.v1.CancelReason
+	(Code)(0),                     // 5: lockd.lease.v1.Code
+	(EventType)(0),                // 6: lockd.lease.v1.EventType
+	(*MetadataPair)(nil),          // 7: lockd.lease.v1.MetadataPair
+	(*LockRef)(nil),               // 8: lockd.lease.v1.LockRef
+	(*Command)(nil),               // 9: lockd.lease.v1.Command
+	(*IdempotencyKey)(nil),        // 10: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 11: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 12: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 13: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 14: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 15: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 16: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 17: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 18: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 19: lockd.lease.v1.Acquire
+	(*Register)(nil),              // 20: lockd.lease.v1.Register
+	(*Registration)(nil),          // 21: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 22: lockd.lease.v1.ForgetLostLocks
+	(*ReleaseRef)(nil),            // 23: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 24: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 25: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 26: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 27: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 28: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 29: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 30: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 31: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 32: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 33: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 34: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 35: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 36: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 37: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 38: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 39: lockd.lease.v1.RemoveIdleLeases
+	(*Cancel)(nil),                // 40: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 41: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 42: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 43: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 44: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 45: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 46: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 47: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 48: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 49: lockd.lease.v1.CheckpointTimers
+	(*PromiseCheckpoint)(nil),     // 50: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 51: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 52: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 53: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 54: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 55: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 56: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 57: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 58: lockd.lease.v1.Import
+	(*Activate)(nil),              // 59: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 60: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 61: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 62: lockd.lease.v1.Discard
+	(*Result)(nil),                // 63: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 64: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 65: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 66: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 67: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 68: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 69: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
-	9,   // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	17,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	10,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	12,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	15,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	18,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	23,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	37,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	38,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	42,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	43,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	44,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	50,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	25,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	27,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	28,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	29,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	31,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	32,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	34,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	54,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	55,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	56,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	57,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	58,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	59,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	52,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	39,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	40,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	13,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	46,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	36,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	19,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	21,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	11,  // 34: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	11,  // 35: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 36: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	14,  // 37: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	10,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	18,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	11,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	13,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	16,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	19,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	24,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	40,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	41,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	45,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	46,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	47,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	53,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	26,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	28,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	31,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	32,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	34,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	35,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	37,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	57,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	58,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	59,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	60,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	61,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	62,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	55,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	42,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	43,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	14,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	49,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	39,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	20,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	22,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	12,  // 34: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	12,  // 35: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	7,   // 36: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	15,  // 37: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
 	0,   // 38: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	14,  // 39: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	16,  // 40: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	17,  // 41: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	6,   // 42: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	20,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	9,   // 44: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	61,  // 45: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	22,  // 46: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	15,  // 39: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	17,  // 40: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	18,  // 41: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	7,   // 42: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	21,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	10,  // 44: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	64,  // 45: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	23,  // 46: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
 	1,   // 47: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	24,  // 48: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	18,  // 49: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	24,  // 50: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	25,  // 48: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	19,  // 49: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	25,  // 50: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
 	2,   // 51: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	26,  // 52: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	4,   // 53: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	7,   // 54: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	24,  // 55: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	26,  // 56: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	17,  // 57: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	30,  // 58: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	33,  // 59: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	61,  // 60: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	35,  // 61: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	35,  // 62: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	7,   // 63: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	17,  // 64: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	3,   // 65: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	41,  // 66: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	7,   // 67: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	7,   // 68: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	45,  // 69: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	7,   // 70: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	48,  // 71: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	49,  // 72: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	47,  // 73: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	45,  // 74: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	51,  // 75: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	11,  // 76: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	53,  // 77: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	53,  // 78: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	53,  // 79: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	53,  // 80: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	53,  // 81: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	53,  // 82: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	4,   // 83: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	61,  // 84: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	61,  // 85: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	7,   // 86: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	7,   // 87: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	17,  // 88: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	24,  // 89: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	64,  // 90: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	41,  // 91: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	20,  // 92: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 93: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 94: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	6,   // 95: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 96: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	6,   // 97: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 98: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	62,  // 99: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	63,  // 100: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	6,   // 101: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	61,  // 102: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	61,  // 103: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	5,   // 104: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 105: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	106, // [106:106] is the sub-list for method output_type
-	106, // [106:106] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	27,  // 52: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	5,   // 53: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	8,   // 54: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	29,  // 55: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	3,   // 56: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	25,  // 57: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	25,  // 58: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	27,  // 59: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	18,  // 60: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	33,  // 61: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	36,  // 62: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	64,  // 63: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	38,  // 64: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	38,  // 65: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	8,   // 66: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	18,  // 67: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	4,   // 68: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	44,  // 69: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	8,   // 70: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	8,   // 71: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	48,  // 72: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	8,   // 73: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	51,  // 74: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	52,  // 75: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	50,  // 76: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	30,  // 77: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	48,  // 78: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	54,  // 79: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	12,  // 80: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	56,  // 81: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	56,  // 82: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	56,  // 83: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	56,  // 84: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	56,  // 85: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	56,  // 86: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	5,   // 87: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	64,  // 88: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	64,  // 89: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	8,   // 90: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	8,   // 91: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	18,  // 92: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	25,  // 93: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	67,  // 94: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	44,  // 95: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	21,  // 96: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 97: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 98: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 99: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 100: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 101: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 102: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	65,  // 103: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	66,  // 104: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	66,  // 105: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	7,   // 106: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	64,  // 107: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	64,  // 108: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	6,   // 109: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 110: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -6253,17 +6504,17 @@ func file_lease_proto_init() {
 		(*Command_Register)(nil),
 		(*Command_ForgetLostLocks)(nil),
 	}
-	file_lease_proto_msgTypes[32].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[36].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[56].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[59].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[34].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[38].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[58].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[61].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
-			NumEnums:      6,
-			NumMessages:   61,
+			NumEnums:      7,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

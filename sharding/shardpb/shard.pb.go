@@ -1732,7 +1732,7 @@ func (*TransactionsQuery) Descriptor() ([]byte, []int) {
 type WaitsQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Limit int64                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Only waits of leases that may hold other locks.
+	// Only waits that can block others: of leases that may hold other locks, and of multi-locks.
 	HoldersOnly   bool `protobuf:"varint,2,opt,name=holders_only,json=holdersOnly,proto3" json:"holders_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2931,10 +2931,12 @@ type DeadlockedLease struct {
 	Lease []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	Owner string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The lock for which the lease waits.
-	Namespace     string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Lock          string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Namespace string `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Lock      string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	// The next lease does not hold the lock, but its multi-lock is ahead.
+	BehindMultilock bool `protobuf:"varint,5,opt,name=behind_multilock,json=behindMultilock,proto3" json:"behind_multilock,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *DeadlockedLease) Reset() {
@@ -2993,6 +2995,13 @@ func (x *DeadlockedLease) GetLock() string {
 		return x.Lock
 	}
 	return ""
+}
+
+func (x *DeadlockedLease) GetBehindMultilock() bool {
+	if x != nil {
+		return x.BehindMultilock
+	}
+	return false
 }
 
 // SystemCommand is an entry of the system group's log.
@@ -7396,12 +7405,13 @@ const file_shard_proto_rawDesc = "" +
 	"\tDeadlocks\x129\n" +
 	"\tdeadlocks\x18\x01 \x03(\v2\x1b.lockd.sharding.v1.DeadlockR\tdeadlocks\"F\n" +
 	"\bDeadlock\x12:\n" +
-	"\x06leases\x18\x01 \x03(\v2\".lockd.sharding.v1.DeadlockedLeaseR\x06leases\"o\n" +
+	"\x06leases\x18\x01 \x03(\v2\".lockd.sharding.v1.DeadlockedLeaseR\x06leases\"\x9a\x01\n" +
 	"\x0fDeadlockedLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x04 \x01(\tR\x04lock\"\xf9\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\x12)\n" +
+	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\"\xf9\n" +
 	"\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
