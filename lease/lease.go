@@ -93,8 +93,8 @@ type lease struct {
 	staysIdle bool
 	// remoteNamespaces are the namespaces of other groups in which the lease may hold
 	// locks (R11). For a remote lease, they are the namespaces of this group in which it
-	// was granted locks. The slice is never changed in place.
-	remoteNamespaces []remoteNamespace
+	// was granted locks.
+	remoteNamespaces namespaceList
 	// pendingTransactions are the numbers of the lease's undecided transactions. The
 	// slice is never changed in place.
 	pendingTransactions []uint64

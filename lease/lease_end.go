@@ -97,6 +97,8 @@ func (s *State) releaseEndedLease(l *lease) (gone bool) {
 	for len(l.pendingTransactions) > 0 && s.remainingReleases() > 0 {
 		s.abortTransaction(l, s.transaction(l.transactionID(l.pendingTransactions[0])), AttemptResult{refusalCode: leasepb.Code_LEASE_NOT_FOUND})
 	}
+	// The list of a lease leaves the index in one step, which must not begin after the budget is used up.
+	mustKeepList := l.remoteNamespaces.len() > 0 && s.remainingReleases() == 0 && !s.followsOldRule(oldUnchargedLists)
 	e := *l.endRecord
 	s.scratch.releasedEntries = s.scratch.releasedEntries[:0]
 	if len(l.pendingTransactions) == 0 {
@@ -106,7 +108,7 @@ func (s *State) releaseEndedLease(l *lease) (gone bool) {
 		e.releasedEntries = slices.Concat(e.releasedEntries, s.scratch.releasedEntries)
 	}
 	l.endRecord = &e
-	if len(l.pendingTransactions) > 0 || l.uses.total() > 0 {
+	if len(l.pendingTransactions) > 0 || l.uses.total() > 0 || mustKeepList {
 		if e.unfinishedNumber == 0 {
 			e.unfinishedNumber = s.nextNumber()
 			s.derived.unfinishedWork.Set(e.unfinishedWork())
@@ -121,8 +123,8 @@ func (s *State) releaseEndedLease(l *lease) (gone bool) {
 	hadUnfinishedWork := e.unfinishedNumber != 0
 	e.unfinishedNumber = 0
 	switch {
-	case len(l.remoteNamespaces) > 0:
-		e.unacknowledged = namesOf(l.remoteNamespaces)
+	case l.remoteNamespaces.len() > 0:
+		e.unacknowledged = l.remoteNamespaces
 		s.endedLeases.Set(&e)
 		s.outcome.EndedLeases = append(s.outcome.EndedLeases, e.id)
 		return false
@@ -184,7 +186,7 @@ func (s *State) endLockEntries(l *lease, namespace string, how endCause) {
 // removeUnusedOneShot ends a one-shot lease that neither holds a lock nor waits for one,
 // in the entry that released the last one (R13).
 func (s *State) removeUnusedOneShot(l *lease) {
-	if l.endRecord == nil && l.isOneShot && l.uses.total() == 0 && len(l.remoteNamespaces) == 0 && len(l.pendingTransactions) == 0 {
+	if l.endRecord == nil && l.isOneShot && l.uses.total() == 0 && l.remoteNamespaces.len() == 0 && len(l.pendingTransactions) == 0 {
 		s.removeLease(l)
 	}
 }
@@ -196,6 +198,7 @@ func (s *State) removeLease(l *lease) {
 	s.derived.recordBytes -= l.sizeBytes()
 	s.leases.Delete(l)
 	s.indexLease(l, unindexed)
+	s.countListedNamespaces(l.remoteNamespaces.len())
 	n := s.mutableNamespace(l.homeNamespace)
 	n.leaseCount--
 	s.removeUnusedNamespace(n)
@@ -209,7 +212,7 @@ type endedLease struct {
 	eventType        leasepb.EventType // released, expired or forced
 	lockDelayMillis  int64
 	reason           string
-	unacknowledged   []string // sorted namespaces that have not acknowledged Drop
+	unacknowledged   namespaceList // have not acknowledged Drop; only their names count
 	releasedEntries  []*lockEntry
 	keyHash          *KeyHash // idempotency key of the request that ended the lease
 	unfinishedNumber uint64   // number of the lease's unfinishedWork, or 0
@@ -262,22 +265,19 @@ func (cmd remoteLeasesDropped) validate() string {
 func (cmd remoteLeasesDropped) apply(s *State) *leasepb.Result {
 	for _, ack := range cmd.GetAcks() {
 		e := s.endedLease(IDFromBytes(ack.Lease))
-		if e == nil {
-			continue
-		}
-		i, found := slices.BinarySearch(e.unacknowledged, ack.Namespace)
-		if !found {
+		if e == nil || !e.unacknowledged.contains(ack.Namespace) {
 			continue
 		}
 		less := *e
 		if !ack.More {
-			less.unacknowledged = slices.Delete(slices.Clone(e.unacknowledged), i, i+1)
+			less.unacknowledged = e.unacknowledged.without(ack.Namespace)
 		}
-		less.releasedEntries = slices.Clone(e.releasedEntries)
+		s.countListedNamespaces(1)
+		// Appending needs no copy: earlier versions of the record only read their own, shorter part of the array.
 		for _, g := range ack.Released {
 			less.releasedEntries = append(less.releasedEntries, lockEntryOf(g))
 		}
-		if len(less.unacknowledged) > 0 {
+		if less.unacknowledged.len() > 0 {
 			s.endedLeases.Set(&less)
 			continue
 		}
@@ -308,7 +308,7 @@ func (s *State) DropCommands(id ID) []*leasepb.DropRemoteLease {
 	if e == nil {
 		return nil
 	}
-	return convertAll(e.unacknowledged, func(namespace string) *leasepb.DropRemoteLease {
+	return convertAll(e.unacknowledged.names(), func(namespace string) *leasepb.DropRemoteLease {
 		return &leasepb.DropRemoteLease{
 			Lease: e.id[:], Namespace: namespace, LockDelayMs: e.lockDelayMillis, Reason: e.reason,
 			Expired: e.eventType == leasepb.EventType_EVENT_EXPIRED, Forced: e.eventType == leasepb.EventType_EVENT_FORCED,

@@ -119,7 +119,7 @@ func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	for _, l := range s.leasesIn(lost) {
 		if l.isRemote && s.remainingReleases() > 0 {
 			l = s.mutableLease(l)
-			s.setRemoteNamespaces(l, nil) // the home group has lost the lease, and needs no report
+			s.unlistAll(l) // the home group has lost the lease, and needs no report
 			s.endLockEntries(l, "", endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: reasonRecordsLost, lockDelayMillis: cmd.LockDelayMs})
 			s.noteRemoteRelease(l, "")
 		}

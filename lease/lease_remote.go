@@ -1,11 +1,8 @@
 package lease
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
-
-	"github.com/tidwall/btree"
 
 	"lockd/lease/leasepb"
 )
@@ -58,12 +55,24 @@ func (s *State) removeEmptyRemoteLeases() {
 // removeEmptyNamespace removes a namespace from the list of a remote lease, and reports it. The
 // record goes with the last one.
 func (s *State) removeEmptyNamespace(l *lease, namespace string) {
-	if i, found := slices.BinarySearchFunc(l.remoteNamespaces, namespace, compareRemoteNamespace); found {
-		s.outcome.EmptyRemoteLeases = append(s.outcome.EmptyRemoteLeases, EmptyRemoteLease{Lease: l.id, Namespace: namespace, DecisionNumber: l.remoteNamespaces[i].decisionNumber})
-		l = s.mutableLease(l)
-		s.setRemoteNamespaces(l, withoutRemoteNamespace(l.remoteNamespaces, namespace))
+	if f, found := l.remoteNamespaces.get(namespace); found {
+		report := EmptyRemoteLease{Lease: l.id, Namespace: namespace, DecisionNumber: f.decisionNumber}
+		s.outcome.EmptyRemoteLeases = append(s.outcome.EmptyRemoteLeases, report)
+		s.removeRegistration(l.id, namespace)
 	}
-	if l.uses.total() == 0 && len(l.remoteNamespaces) == 0 {
+	s.removeUnusedRemoteLease(l.id)
+}
+
+// removeRegistration ends the right of a remote lease to be granted locks in a namespace. Every removal takes this
+// path, and callers take it even if the group has no record of the lease: an acquire may be on its way.
+func (s *State) removeRegistration(id ID, namespace string) {
+	if l := s.leaseRecord(id); l != nil && l.isRemote && l.listsNamespace(namespace) {
+		s.unlistNamespace(s.mutableLease(l), namespace)
+	}
+}
+
+func (s *State) removeUnusedRemoteLease(id ID) {
+	if l := s.leaseRecord(id); l != nil && l.isRemote && l.uses.total() == 0 && l.remoteNamespaces.len() == 0 {
 		s.leases.Delete(l)
 		s.derived.remoteLeaseCount--
 	}
@@ -78,7 +87,7 @@ func (s *State) removeEmptyNamespace(l *lease, namespace string) {
 func (s *State) acquireForRemoteLease(cmd *leasepb.Acquire) *leasepb.Result {
 	id := IDFromBytes(cmd.Lease)
 	if l := s.liveLease(id); l == nil || !l.staysIdle ||
-		!slices.Contains(l.remoteNamespaces, remoteNamespace{namespace: cmd.Locks[0].Namespace, decisionNumber: cmd.LockGroupDecision}) {
+		!l.remoteNamespaces.isOpenUnder(cmd.Locks[0].Namespace, cmd.LockGroupDecision) {
 		return refuseWithoutTransaction()
 	}
 	update := s.updateOfAcquire(cmd)
@@ -107,7 +116,7 @@ func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 	if l == nil || l.isRemote || l.isOneShot || l.isFenced || l.hasLostLockIn(cmd.Locks[0].Namespace) {
 		return false
 	}
-	i, found := slices.BinarySearchFunc(l.remoteNamespaces, cmd.Locks[0].Namespace, compareRemoteNamespace)
+	listed, found := l.remoteNamespaces.get(cmd.Locks[0].Namespace)
 	if !found || s.keyRecord(l.id.HomeHash(), attemptIDOf(cmd.Attempt).sessionKey()) != nil { // it was sent again or cancelled (R27)
 		return false
 	}
@@ -117,7 +126,7 @@ func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 		}
 	}
 	cmd.NamesOwner = namesOwner(cmd)
-	cmd.LockGroupDecision, cmd.Owner = l.remoteNamespaces[i].decisionNumber, cmp.Or(cmd.Owner, l.owner)
+	cmd.LockGroupDecision, cmd.Owner = listed.decisionNumber, cmp.Or(cmd.Owner, l.owner)
 	cmd.OwnerOfLease = cmd.Owner == l.owner
 	return true
 }
@@ -157,15 +166,10 @@ func (l *lease) hasLostLockIn(namespace string) bool {
 // namespace of another group.
 func (s *State) ListsNamespace(id ID, namespace string) bool {
 	if e := s.endedLease(id); e != nil {
-		return slices.Contains(e.unacknowledged, namespace)
+		return e.unacknowledged.contains(namespace)
 	}
 	l := s.leaseRecord(id)
 	return l != nil && !l.isRemote && l.listsNamespace(namespace)
-}
-
-func (l *lease) listsNamespace(namespace string) bool {
-	_, found := slices.BinarySearchFunc(l.remoteNamespaces, namespace, compareRemoteNamespace)
-	return found
 }
 
 // closeRemoteNamespace makes later acquires without a transaction fail if they were sent before this
@@ -175,10 +179,10 @@ func (s *State) closeRemoteNamespace(id ID, namespace string) {
 	if l == nil || !l.staysIdle {
 		return
 	}
-	if i, found := slices.BinarySearchFunc(l.remoteNamespaces, namespace, compareRemoteNamespace); found && !l.remoteNamespaces[i].isClosed {
+	if f, found := l.remoteNamespaces.get(namespace); found && !f.isClosed {
+		f.isClosed = true
 		l = s.mutableLease(l)
-		l.remoteNamespaces = slices.Clone(l.remoteNamespaces)
-		l.remoteNamespaces[i].isClosed = true
+		l.remoteNamespaces = l.remoteNamespaces.with(f)
 	}
 }
 
@@ -209,76 +213,6 @@ func (s *State) usesNamespace(l *lease, namespace string) bool {
 	return firstOf(s.lockEntriesOf(l.id, namespace)) != nil || firstOf(s.intentsOf(l.id, namespace)) != nil
 }
 
-// remoteNamespace is a namespace of another group in which a lease may hold locks, with
-// the number of the last commit that granted it one there (R11).
-type remoteNamespace struct {
-	namespace      string
-	decisionNumber uint64
-	// isClosed is set in the record of a remote lease if a transaction or a Cancel has come since that
-	// commit. An acquire that was sent before it must not be granted any more: its client has asked
-	// again, or has left.
-	isClosed bool
-}
-
-// addRemoteNamespaces returns a copy of the list that contains the namespaces with the
-// given decision number. Lists are in order, and never changed in place.
-func addRemoteNamespaces(list []remoteNamespace, decision uint64, namespaces ...string) []remoteNamespace {
-	list = slices.Clone(list)
-	for _, namespace := range namespaces {
-		i, found := slices.BinarySearchFunc(list, namespace, compareRemoteNamespace)
-		if found {
-			if decision > list[i].decisionNumber {
-				list[i] = remoteNamespace{namespace: namespace, decisionNumber: decision}
-			}
-		} else {
-			list = slices.Insert(list, i, remoteNamespace{namespace: namespace, decisionNumber: decision})
-		}
-	}
-	return list
-}
-
-// withoutRemoteNamespace returns a copy of the list that does not contain a namespace.
-func withoutRemoteNamespace(list []remoteNamespace, namespace string) []remoteNamespace {
-	return slices.DeleteFunc(slices.Clone(list), func(f remoteNamespace) bool { return f.namespace == namespace })
-}
-
-func compareRemoteNamespace(f remoteNamespace, namespace string) int {
-	return cmp.Compare(f.namespace, namespace)
-}
-
-func namesOf(list []remoteNamespace) []string {
-	return convertAll(list, func(f remoteNamespace) string { return f.namespace })
-}
-
-// remoteNamespaceKey is an entry of the index by which a move finds the leases that list a
-// namespace.
-type remoteNamespaceKey struct {
-	hash      uint64 // of the namespace
-	namespace string
-	lease     ID
-}
-
-func lessRemoteNamespaceKey(a, b remoteNamespaceKey) bool {
-	return cmp.Or(cmp.Compare(a.hash, b.hash), cmp.Compare(a.namespace, b.namespace), bytes.Compare(a.lease[:], b.lease[:])) < 0
-}
-
-func (l *lease) remoteNamespaceKey(namespace string) remoteNamespaceKey {
-	return remoteNamespaceKey{hash: HashNamespace(namespace), namespace: namespace, lease: l.id}
-}
-
-// setRemoteNamespaces replaces the list of a lease, and updates the index.
-func (s *State) setRemoteNamespaces(l *lease, list []remoteNamespace) {
-	s.indexRemoteNamespaces(l, unindexed)
-	l.remoteNamespaces = list
-	s.indexRemoteNamespaces(l, indexed)
-}
-
-// remoteNamespaceKeysIn returns the entries of an index for the namespaces in some ranges, in
-// order.
-func remoteNamespaceKeysIn(index *btree.BTreeG[remoteNamespaceKey], in hashRanges) []remoteNamespaceKey {
-	return slices.Collect(itemsIn(index, in, func(hash uint64) remoteNamespaceKey { return remoteNamespaceKey{hash: hash} }, func(k remoteNamespaceKey) uint64 { return k.hash }))
-}
-
 // remoteLeasesEmpty removes namespaces from the lists of leases that have no locks
 // left there (R11). A namespace stays if a later commit has granted the lease a lock
 // there, or if a pending transaction asks for one. A one-shot lease ends with its last
@@ -300,8 +234,7 @@ func (cmd remoteLeasesEmpty) apply(s *State) *leasepb.Result {
 			continue
 		}
 		l := s.mustMutableLease(IDFromBytes(d.Lease))
-		s.derived.remoteNamespaces.Delete(l.remoteNamespaceKey(d.Namespace))
-		l.remoteNamespaces = withoutRemoteNamespace(l.remoteNamespaces, d.Namespace)
+		s.unlistNamespace(l, d.Namespace)
 		s.removeUnusedOneShot(l)
 	}
 	return &leasepb.Result{}
@@ -312,7 +245,7 @@ func (cmd remoteLeasesEmpty) apply(s *State) *leasepb.Result {
 // namespace then stays on the list (R11).
 func (s *State) Listed(d EmptyRemoteLease) (listed, asking bool) {
 	l := s.liveLease(d.Lease)
-	if l == nil || l.isRemote || !slices.Contains(l.remoteNamespaces, remoteNamespace{namespace: d.Namespace, decisionNumber: d.DecisionNumber}) {
+	if l == nil || l.isRemote || !l.remoteNamespaces.isOpenUnder(d.Namespace, d.DecisionNumber) {
 		return false, false
 	}
 	for t := range s.pendingTransactionsOf(l) {
@@ -343,6 +276,7 @@ func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 	id := IDFromBytes(cmd.Lease)
 	l := s.liveLease(id)
 	if l == nil || !l.isRemote {
+		s.removeRegistration(id, cmd.Namespace)
 		return &leasepb.Result{}
 	}
 	l = s.mutableLease(l)
@@ -350,7 +284,7 @@ func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 	if s.usesNamespace(l, cmd.Namespace) {
 		return &leasepb.Result{Released: grantMessages(s.scratch.releasedEntries), More: true}
 	}
-	s.setRemoteNamespaces(l, withoutRemoteNamespace(l.remoteNamespaces, cmd.Namespace)) // the answer to Drop informs the home group
+	s.removeRegistration(id, cmd.Namespace) // the response to Drop informs the home group
 	s.noteRemoteRelease(l, cmd.Namespace)
 	return &leasepb.Result{Released: grantMessages(s.scratch.releasedEntries)}
 }

@@ -182,7 +182,7 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 	result := s.newResult()
 	result.Cancelled, result.More = withdrawn, more
 	if len(locks) == 0 && !l.isRemote && !result.More {
-		result.RemoteNamespaces = namesOf(l.remoteNamespaces)
+		result.RemoteNamespaces = l.remoteNamespaces.names()
 	}
 	// The lease may have locks in other groups, so this is not a refusal yet. An
 	// idempotency key stores these namespaces, because a repeat needs them when the lease

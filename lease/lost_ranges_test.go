@@ -45,7 +45,7 @@ func (w *world) endLostLeases(s *State, cmd *leasepb.EndLostLeases) {
 	hasLostPart := make(map[ID]bool)
 	s.leases.Scan(func(l *lease) bool {
 		living[l.id] = !l.isRemote && l.endRecord == nil
-		for _, f := range l.remoteNamespaces {
+		for f := range l.remoteNamespaces.all {
 			hasLostPart[l.id] = hasLostPart[l.id] || living[l.id] && lost.containsHash(HashNamespace(f.namespace))
 		}
 		return true

@@ -114,8 +114,8 @@ func (u *moveMerge) mergeLeases() {
 			own = s.mutableLease(own)
 			own.uses = own.uses.plus(l.uses)
 			own.staysIdle = own.staysIdle || l.staysIdle
-			for _, f := range l.remoteNamespaces {
-				s.setRemoteNamespaces(own, addRemoteNamespaces(own.remoteNamespaces, f.decisionNumber, f.namespace))
+			for f := range l.remoteNamespaces.all {
+				s.listNamespace(own, f.namespace, f.decisionNumber)
 				if f.isClosed && s.format >= SessionFormat { // v0.2.0 opens it again
 					s.closeRemoteNamespace(l.id, f.namespace)
 				}
@@ -141,23 +141,24 @@ func (u *moveMerge) mergeLeases() {
 		}
 	}
 	for _, o := range remoteNamespaceKeysIn(s.derived.remoteNamespaces, u.mergedState.activeRanges) {
-		u.removeLocalNamespaces(s.mustMutableLease(o.lease))
+		u.unlistLocalNamespace(o.lease, o.namespace)
 	}
 }
 
 func (u *moveMerge) mergeHomeLease(l *lease) {
 	u.groupState.leases.Set(l)
 	u.groupState.indexLease(l, indexed)
-	if slices.ContainsFunc(l.remoteNamespaces, func(f remoteNamespace) bool { return u.groupState.ownsNamespace(f.namespace) }) {
-		u.removeLocalNamespaces(u.groupState.mutableLease(l))
+	for f := range l.remoteNamespaces.all {
+		if u.groupState.ownsNamespace(f.namespace) {
+			u.unlistLocalNamespace(l.id, f.namespace)
+		}
 	}
 }
 
-// removeLocalNamespaces removes the namespaces that are now in this group from a lease's
-// list.
-func (u *moveMerge) removeLocalNamespaces(l *lease) {
-	u.groupState.setRemoteNamespaces(l, slices.DeleteFunc(slices.Clone(l.remoteNamespaces), func(f remoteNamespace) bool { return u.groupState.ownsNamespace(f.namespace) }))
-	u.possiblyUnused = append(u.possiblyUnused, l.id)
+// unlistLocalNamespace removes a namespace that is now in this group from a lease's list.
+func (u *moveMerge) unlistLocalNamespace(id ID, namespace string) {
+	u.groupState.unlistNamespace(u.groupState.mustMutableLease(id), namespace)
+	u.possiblyUnused = append(u.possiblyUnused, id)
 }
 
 func addItems[T any](to, from *btree.BTreeG[T]) {
@@ -229,7 +230,7 @@ func (u *moveMerge) endDanglingLeases() {
 	s := u.groupState
 	for _, id := range u.danglingLeases {
 		l := s.mustMutableLease(id)
-		s.setRemoteNamespaces(l, nil) // the home is this group, and has no record of the lease
+		s.unlistAll(l) // the home is this group, and has no record of the lease
 		s.endLockEntries(l, "", endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: reasonRevoked})
 		s.noteRemoteRelease(l, "")
 	}

@@ -196,8 +196,8 @@ func (c *moveSplit) moveHomeLeases() {
 		if stays, namespaces := newRemoteLeaseStub(from, l.id); stays.uses.total() > 0 {
 			moved := *l
 			moved.uses = moved.uses.minus(stays.uses)
-			moved.remoteNamespaces = addRemoteNamespaces(moved.remoteNamespaces, c.decisionNumber, namespaces...)
-			stays.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
+			moved.remoteNamespaces = moved.remoteNamespaces.withNumber(c.decisionNumber, namespaces...)
+			stays.remoteNamespaces = namespaceList{}.withNumber(c.decisionNumber, namespaces...)
 			l = &moved
 			stays.generation, stays.staysIdle = from.generation, from.mayStayIdle(l)
 			from.leases.Set(stays)
@@ -216,16 +216,21 @@ func (c *moveSplit) createRemoteLeases() {
 		l := c.stayingState.mustMutableLease(id)
 		l.uses = l.uses.minus(goes.uses)
 		if l.isRemote {
-			isMoving := func(f remoteNamespace) bool { return c.ranges.containsHash(HashNamespace(f.namespace)) }
-			goes.remoteNamespaces = slices.DeleteFunc(slices.Clone(l.remoteNamespaces), func(f remoteNamespace) bool { return !isMoving(f) })
-			c.stayingState.setRemoteNamespaces(l, slices.DeleteFunc(slices.Clone(l.remoteNamespaces), isMoving))
-			if l.uses.total() == 0 && len(l.remoteNamespaces) == 0 {
+			for f := range l.remoteNamespaces.all {
+				if c.ranges.containsHash(HashNamespace(f.namespace)) { // the registration moves with its namespace
+					goes.remoteNamespaces = goes.remoteNamespaces.with(f)
+					c.stayingState.unlistNamespace(l, f.namespace)
+				}
+			}
+			if l.uses.total() == 0 && l.remoteNamespaces.len() == 0 {
 				c.stayingState.leases.Delete(l)
 				c.stayingState.indexLease(l, unindexed)
 			}
 		} else {
-			goes.remoteNamespaces = addRemoteNamespaces(nil, c.decisionNumber, namespaces...)
-			c.stayingState.setRemoteNamespaces(l, addRemoteNamespaces(l.remoteNamespaces, c.decisionNumber, namespaces...))
+			goes.remoteNamespaces = namespaceList{}.withNumber(c.decisionNumber, namespaces...)
+			for _, namespace := range namespaces {
+				c.stayingState.listNamespace(l, namespace, c.decisionNumber)
+			}
 		}
 		goes.staysIdle = c.stayingState.mayStayIdle(l)
 		c.movingState.leases.Set(goes)

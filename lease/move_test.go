@@ -476,8 +476,8 @@ func (w *world) merged(s, exported *State, cmd *leasepb.Command, o Outcome) {
 		} else if !l.isRemote && now != nil && (now.isRemote || now.ttlMillis != l.ttlMillis || now.owner != l.owner) {
 			w.t.Fatalf("after %v: lease %v is another", cmd, l.id)
 		} else if l.isRemote && now != nil && now.isRemote {
-			for _, f := range l.remoteNamespaces {
-				if f.isClosed && slices.Contains(now.remoteNamespaces, remoteNamespace{namespace: f.namespace, decisionNumber: f.decisionNumber}) {
+			for f := range l.remoteNamespaces.all {
+				if f.isClosed && now.remoteNamespaces.isOpenUnder(f.namespace, f.decisionNumber) {
 					w.t.Fatalf("after %v: namespace %s is open again for lease %v", cmd, f.namespace, l.id) // R27
 				}
 			}

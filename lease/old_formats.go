@@ -73,6 +73,12 @@ const (
 	oldNoIdleLeases oldRule = 3
 )
 
+// The rules that ended with format 5.
+const (
+	// oldUnchargedLists: changes to a lease's list of namespaces do not count towards the budget of an entry.
+	oldUnchargedLists oldRule = 5
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

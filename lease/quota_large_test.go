@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"testing"
 
@@ -101,12 +100,10 @@ func TestQuotaRemoteNamespaces(t *testing.T) {
 	}
 	l := s.mutableLease(s.liveLease(id))
 	l.metadata = []metadataPair{{key: "k", value: strings.Repeat("v", MaxCommandBytes-1000)}}
-	list := slices.Clone(l.remoteNamespaces)
 	add := func(upTo int) {
-		for n := len(list); n < upTo; n++ {
-			list = append(list, remoteNamespace{namespace: name(maxRemoteNamespaces + n), decisionNumber: math.MaxUint64})
+		for n := l.remoteNamespaces.len(); n < upTo; n++ {
+			s.listNamespace(l, name(maxRemoteNamespaces+n), math.MaxUint64)
 		}
-		s.setRemoteNamespaces(l, slices.Clone(list))
 	}
 	// A move can turn each of the lease's namespaces here into a remote one.
 	add(maxNamespacesAfterMoves - 1)
@@ -117,7 +114,7 @@ func TestQuotaRemoteNamespaces(t *testing.T) {
 	}
 	add(maxNamespacesAfterMoves + maxRemoteNamespaces)
 	restored, err := DecodeSnapshot(bytes.NewReader(encode(t, s.Snapshot())))
-	if err != nil || len(restored.liveLease(id).remoteNamespaces) != maxNamespacesAfterMoves+maxRemoteNamespaces {
+	if err != nil || restored.liveLease(id).remoteNamespaces.len() != maxNamespacesAfterMoves+maxRemoteNamespaces {
 		t.Errorf("not restored: %v", err)
 	}
 }

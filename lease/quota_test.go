@@ -158,7 +158,7 @@ func TestAddressToLockGroupComparesOwners(t *testing.T) {
 	id := numberedLease(0)
 	l := s.mutableLease(s.liveLease(id))
 	l.owner = "alice"
-	s.setRemoteNamespaces(l, []remoteNamespace{{namespace: "far", decisionNumber: 1}})
+	s.listNamespace(l, "far", 1)
 	for owner, isOfLease := range map[string]bool{"": true, "alice": true, "bob": false} {
 		cmd := &leasepb.Acquire{Lease: id[:], Owner: owner, Locks: []*leasepb.LockRequest{{Namespace: "far", Lock: "x", Permits: 1}}}
 		if !s.AddressToLockGroup(cmd) || cmd.OwnerOfLease != isOfLease || cmd.Owner == "" {

@@ -471,19 +471,19 @@ func (s *script) transactions() {
 		switch {
 		case l.isRemote:
 			s.printf("remote lease %s", s.names[l.id])
-		case len(l.remoteNamespaces) > 0:
+		case l.remoteNamespaces.len() > 0:
 			s.printf("lease %s", s.names[l.id])
 		default:
 			return true
 		}
-		for _, f := range l.remoteNamespaces {
+		for f := range l.remoteNamespaces.all {
 			s.printf(" %s=%d", f.namespace, f.decisionNumber)
 		}
 		s.printf("\n")
 		return true
 	})
 	s.state.EndedLeases(func(id ID) bool {
-		s.printf("ended lease %s unacknowledged=%s\n", s.names[id], strings.Join(s.state.endedLease(id).unacknowledged, ","))
+		s.printf("ended lease %s unacknowledged=%s\n", s.names[id], strings.Join(s.state.endedLease(id).unacknowledged.names(), ","))
 		return true
 	})
 }
@@ -499,7 +499,7 @@ func (s *script) moves() {
 			s.printf("  %s", line)
 		}
 		p.state.leases.Scan(func(l *lease) bool {
-			if !l.isRemote && len(l.remoteNamespaces) == 0 {
+			if !l.isRemote && l.remoteNamespaces.len() == 0 {
 				s.printf("  lease %s\n", s.names[l.id])
 			}
 			return true

@@ -142,7 +142,7 @@ func (l *lease) code(c *snapshotCodec) {
 	codeNumber(c, &l.lockDelayMillis)
 	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced)
 	codeList(c, &l.metadata, (*metadataPair).code)
-	codeList(c, &l.remoteNamespaces, (*remoteNamespace).code)
+	l.remoteNamespaces.code(c, (*remoteNamespace).code)
 	if c.format >= 3 {
 		codeNumber(c, &l.promisedMillis)
 		c.codeSharedText(&l.madeBy)
@@ -358,7 +358,7 @@ func (e *endedLease) code(c *snapshotCodec) {
 	}
 	codeNumber(c, &e.lockDelayMillis)
 	c.codeText(&e.reason)
-	codeTexts(c, &e.unacknowledged)
+	e.unacknowledged.code(c, func(f *remoteNamespace, c *snapshotCodec) { c.codeSharedText(&f.namespace) })
 	if hasKey {
 		c.codeBytes(allocated(c, &e.keyHash)[:])
 	}

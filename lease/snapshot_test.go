@@ -178,11 +178,11 @@ func TestDecodeContradiction(t *testing.T) {
 		"a committed transaction that is finished everywhere": func(s *State) { committedOf(s).unacknowledged = []string{"jobs"} },
 		"a committed transaction without a token":             func(s *State) { committedOf(s).tokens = committedOf(s).tokens[1:] },
 		"an ended lease with a live record": func(s *State) {
-			s.endedLeases.Set(&endedLease{id: s.lockRecord(lockName{"jobs", "x"}).holders.firstEntry().lease, unacknowledged: []string{"far"}})
+			s.endedLeases.Set(&endedLease{id: s.lockRecord(lockName{"jobs", "x"}).holders.firstEntry().lease, unacknowledged: listOf("far")})
 		},
-		"an ended lease without namespaces to wait for":  func(s *State) { endedLeaseOf(s).unacknowledged = nil },
+		"an ended lease without namespaces to wait for":  func(s *State) { endedLeaseOf(s).unacknowledged = listOf() },
 		"an ended lease without its key":                 func(s *State) { endedLeaseOf(s).keyHash = nil },
-		"an active namespace on the list of remote ones": func(s *State) { s.liveLease(committedOf(s).lease).remoteNamespaces[0].namespace = "jobs" },
+		"an active namespace on the list of remote ones": func(s *State) { s.liveLease(committedOf(s).lease).remoteNamespaces = listOf("jobs") },
 		"a frozen range that is active":                  func(s *State) { s.frozenRanges[0].state.activeRanges = s.activeRanges },
 		"a staged range with an inconsistent state":      func(s *State) { s.stagedRanges[0].exportedRange.state.leases.Clear() },
 		"a frozen range with an initialized state":       func(s *State) { s.frozenRanges[0].state.isInitialized = true },
@@ -334,13 +334,9 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 			s.liveLease(intentOf(s, "other", "g1").lease).pendingTransactions = []uint64{committedOf(s).number}
 		},
 		"a remote lease in a namespace without locks": func(s *State) {
-			s.liveLease(lockOf(s, "other", "g3").holders.firstEntry().lease).remoteNamespaces[0].namespace = "far"
+			s.liveLease(lockOf(s, "other", "g3").holders.firstEntry().lease).remoteNamespaces = listOf("far")
 		},
-		"namespaces out of order": func(s *State) {
-			f := s.liveLease(committedOf(s).lease).remoteNamespaces
-			f[0], f[1] = f[1], f[0]
-		},
-		"an active namespace on the list of remote ones": func(s *State) { s.liveLease(committedOf(s).lease).remoteNamespaces[0].namespace = "jobs" },
+		"an active namespace on the list of remote ones": func(s *State) { s.liveLease(committedOf(s).lease).remoteNamespaces = listOf("jobs") },
 		"a pending transaction without a record":         func(s *State) { holderOf(s).pendingTransactions = []uint64{1} },
 		"a pending transaction that was committed": func(s *State) {
 			l := s.liveLease(committedOf(s).lease)
@@ -374,9 +370,8 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		},
 		"an ended lease with a live record":                 func(s *State) { endedLeaseOf(s).id = lockOf(s, "jobs", "x").holders.firstEntry().lease },
 		"an ended lease of another home group":              func(s *State) { endedLeaseOf(s).id = NewID("far", [12]byte{9}) },
-		"an ended lease without namespaces to wait for":     func(s *State) { endedLeaseOf(s).unacknowledged = nil },
-		"an ended lease with unsorted namespaces":           func(s *State) { endedLeaseOf(s).unacknowledged = []string{"z", "b"} },
-		"an ended lease that waits for an active namespace": func(s *State) { endedLeaseOf(s).unacknowledged = []string{"jobs"} },
+		"an ended lease without namespaces to wait for":     func(s *State) { endedLeaseOf(s).unacknowledged = listOf() },
+		"an ended lease that waits for an active namespace": func(s *State) { endedLeaseOf(s).unacknowledged = listOf("jobs") },
 		"an ended lease without its key":                    func(s *State) { endedLeaseOf(s).keyHash = nil },
 		"an ended lease with another key":                   func(s *State) { h := hashText("k10"); endedLeaseOf(s).keyHash = &h },
 		"a queued request of a transaction that does not exist": func(s *State) {

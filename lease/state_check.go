@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/tidwall/btree"
 )
@@ -99,16 +98,14 @@ func (c *stateChecker) checkLease(l *lease) {
 	if l.uses != uses {
 		c.require(false, "lease %v: its holders, queue entries and intents are counted as %v, not %v", l.id, l.uses, uses)
 	}
-	c.require(slices.IsSortedFunc(l.remoteNamespaces, func(a, b remoteNamespace) int { return strings.Compare(a.namespace, b.namespace) }),
-		"lease %v: its namespaces are not sorted", l.id)
-	for _, f := range l.remoteNamespaces {
+	for f := range l.remoteNamespaces.all {
 		c.require(s.ownsNamespace(f.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, f.namespace)
 		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, f.namespace), "remote lease %v has no locks in namespace %s", l.id, f.namespace)
 	}
 	c.require(l.isRemote || !l.staysIdle, "lease %v has its home here, and a flag of remote leases", l.id)
 	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
-		c.require(uses.total() > 0 || l.staysIdle && len(l.remoteNamespaces) > 0, "remote lease %v has no locks", l.id)
+		c.require(uses.total() > 0 || l.staysIdle && l.remoteNamespaces.len() > 0, "remote lease %v has no locks", l.id)
 		c.require(len(l.pendingTransactions) == 0 && !l.isOneShot && l.ttlStarted, "remote lease %v is malformed", l.id)
 		c.require(!s.OwnsHash(l.id.HomeHash()), "remote lease %v has its home in this group", l.id)
 		return
@@ -118,14 +115,14 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(t != nil && t.isPending() && t.lease == l.id, "transaction %d of lease %v is not pending", number, l.id)
 	}
 	if l.isOneShot && l.endRecord == nil {
-		c.require(uses.total() > 0 || len(l.remoteNamespaces)+len(l.pendingTransactions) > 0, "one-shot lease %v has no locks", l.id)
+		c.require(uses.total() > 0 || l.remoteNamespaces.len()+len(l.pendingTransactions) > 0, "one-shot lease %v has no locks", l.id)
 	}
 	switch {
 	case l.endRecord != nil:
-		c.require(l.endRecord.unfinishedNumber != 0 && l.endRecord.unfinishedNumber <= s.counter && !l.ttlStarted && l.endRecord.id == l.id && len(l.endRecord.unacknowledged) == 0, "lease %v has ended, and its record is malformed", l.id)
+		c.require(l.endRecord.unfinishedNumber != 0 && l.endRecord.unfinishedNumber <= s.counter && !l.ttlStarted && l.endRecord.id == l.id && l.endRecord.unacknowledged.len() == 0, "lease %v has ended, and its record is malformed", l.id)
 		c.checkEndKey(l.endRecord)
 	case !l.ttlStarted:
-		c.require(l.isOneShot && uses.held == 0 && len(l.remoteNamespaces) == 0, "lease %v has no running TTL", l.id)
+		c.require(l.isOneShot && uses.held == 0 && l.remoteNamespaces.len() == 0, "lease %v has no running TTL", l.id)
 	}
 	if !s.OwnsHash(l.id.HomeHash()) || l.id.HomeHash() != HashNamespace(l.homeNamespace) || !isValidNamespace(l.homeNamespace) {
 		c.require(false, "lease %v does not have its home in this group", l.id)
@@ -282,9 +279,9 @@ func (c *stateChecker) checkIntent(x *intent) {
 func (c *stateChecker) checkEndedLease(e *endedLease) {
 	s := c.state
 	c.require(s.OwnsHash(e.id.HomeHash()) && s.leaseRecord(e.id) == nil, "ended lease %v still has a live record, or does not have its home in this group", e.id)
-	c.require(len(e.unacknowledged) > 0 && slices.IsSorted(e.unacknowledged), "ended lease %v does not wait for any namespace", e.id)
-	for _, n := range e.unacknowledged {
-		c.require(!s.ownsNamespace(n), "ended lease %v waits for a namespace of this group", e.id)
+	c.require(e.unacknowledged.len() > 0, "ended lease %v does not wait for any namespace", e.id)
+	for f := range e.unacknowledged.all {
+		c.require(!s.ownsNamespace(f.namespace), "ended lease %v waits for a namespace of this group", e.id)
 	}
 	c.checkEndKey(e)
 }

@@ -93,16 +93,6 @@ func (s *State) indexLease(l *lease, change int) {
 	}
 }
 
-func (s *State) indexRemoteNamespaces(l *lease, change int) {
-	index := s.derived.remoteNamespaces
-	if l.isRemote {
-		index = s.derived.remoteLeaseNamespaces
-	}
-	for _, f := range l.remoteNamespaces {
-		changeIndex(index, l.remoteNamespaceKey(f.namespace), change)
-	}
-}
-
 // indexHoldDependencies records on which locks a queued request depends.
 func (s *State) indexHoldDependencies(r *queuedRequest, change int) {
 	for i := range r.requestedLocks {

@@ -178,7 +178,7 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 // countPossibleRemoteNamespaces returns how many namespaces the lease lists at most when
 // all its pending transactions are committed.
 func (s *State) countPossibleRemoteNamespaces(l *lease) int {
-	n := len(l.remoteNamespaces)
+	n := l.remoteNamespaces.len()
 	for t := range s.pendingTransactionsOf(l) {
 		n += len(t.requestedLocks)
 	}

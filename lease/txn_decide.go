@@ -131,9 +131,8 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 		}
 		done.unacknowledged = insertName(done.unacknowledged, w.lock.namespace)
 	}
-	l.remoteNamespaces = addRemoteNamespaces(l.remoteNamespaces, done.decisionNumber, done.unacknowledged...)
 	for _, namespace := range done.unacknowledged {
-		s.derived.remoteNamespaces.Set(l.remoteNamespaceKey(namespace))
+		s.listNamespace(l, namespace, done.decisionNumber)
 	}
 	allHeld := true // before the transaction
 	for i, w := range t.requestedLocks {

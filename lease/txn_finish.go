@@ -49,7 +49,7 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 	// A remote lease that stays idle must not list the namespace because of late messages: the lease
 	// may have ended, and this group would grant it locks.
 	if l.isRemote && (isHolder || !l.staysIdle && cmd.Commit && len(mine) > 0) {
-		s.setRemoteNamespaces(l, addRemoteNamespaces(l.remoteNamespaces, cmd.DecisionNumber, cmd.Namespace))
+		s.listNamespace(l, cmd.Namespace, cmd.DecisionNumber)
 	}
 	s.noteRemoteRelease(l, cmd.Namespace)
 	return &leasepb.Result{}

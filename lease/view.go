@@ -196,7 +196,7 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 		OneShot:     l.isOneShot,
 		ExpiresInMs: unknownMillis,
 
-		RemoteNamespaces: namesOf(l.remoteNamespaces),
+		RemoteNamespaces: l.remoteNamespaces.names(),
 	}
 	for p := range s.lockEntriesOf(l.id, "") {
 		if p.isWaiting() {
@@ -320,7 +320,7 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 // mayHoldLocks reports whether a lease may hold a lock, here or in another group. A group
 // does not know the locks that a remote lease holds elsewhere.
 func (l *lease) mayHoldLocks() bool {
-	return l.isRemote || l.uses.held > 0 || len(l.remoteNamespaces) > 0
+	return l.isRemote || l.uses.held > 0 || l.remoteNamespaces.len() > 0
 }
 
 func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int) *leasepb.LockView {

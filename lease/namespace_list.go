@@ -1,0 +1,197 @@
+package lease
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/tidwall/btree"
+)
+
+// remoteNamespace is a namespace of another group in which a lease may hold locks, with
+// the number under which the home group listed it last (R11).
+type remoteNamespace struct {
+	namespace      string
+	decisionNumber uint64
+	// isClosed is set in the record of a remote lease if a transaction or a Cancel has come since that
+	// commit. An acquire that was sent before it must not be granted any more: its client has asked
+	// again, or has left.
+	isClosed bool
+}
+
+// namespaceList is an immutable list of namespaces, in order of name. The zero value is empty.
+//
+// One lease can list thousands of namespaces, and one entry can change a thousand of them. A change therefore takes
+// O(log n): the new list shares all but one path of its B-tree with the old list, which a snapshot may still read.
+type namespaceList struct {
+	tree *btree.BTreeG[remoteNamespace]
+}
+
+// namespaceListDegree keeps the nodes of the tree small, because every change copies some.
+const namespaceListDegree = 8
+
+func lessRemoteNamespace(a, b remoteNamespace) bool { return a.namespace < b.namespace }
+
+func (list namespaceList) len() int {
+	if list.tree == nil {
+		return 0
+	}
+	return list.tree.Len()
+}
+
+func (list namespaceList) get(namespace string) (f remoteNamespace, found bool) {
+	if list.tree == nil {
+		return f, false
+	}
+	return list.tree.Get(remoteNamespace{namespace: namespace})
+}
+
+func (list namespaceList) contains(namespace string) bool {
+	_, found := list.get(namespace)
+	return found
+}
+
+// isOpenUnder reports whether the list has a namespace under the given number, and it is not closed.
+func (list namespaceList) isOpenUnder(namespace string, number uint64) bool {
+	f, found := list.get(namespace)
+	return found && f.decisionNumber == number && !f.isClosed
+}
+
+// all yields the namespaces in order of name.
+func (list namespaceList) all(yield func(remoteNamespace) bool) {
+	if list.tree != nil {
+		list.tree.Scan(yield)
+	}
+}
+
+func (list namespaceList) names() (names []string) {
+	for f := range list.all {
+		names = append(names, f.namespace)
+	}
+	return names
+}
+
+// with returns the list with f in place of any item for the same namespace.
+func (list namespaceList) with(f remoteNamespace) namespaceList {
+	if list.tree == nil {
+		return newNamespaceList([]remoteNamespace{f})
+	}
+	changed := list.tree.Copy()
+	changed.Set(f)
+	return namespaceList{changed}
+}
+
+// withNumber returns the list with the namespaces under a number. Those with that number or a greater one are
+// unchanged.
+func (list namespaceList) withNumber(number uint64, namespaces ...string) namespaceList {
+	for _, namespace := range namespaces {
+		if f, found := list.get(namespace); !found || f.decisionNumber < number {
+			list = list.with(remoteNamespace{namespace: namespace, decisionNumber: number})
+		}
+	}
+	return list
+}
+
+func (list namespaceList) without(namespace string) namespaceList {
+	switch {
+	case !list.contains(namespace):
+		return list
+	case list.len() == 1:
+		return namespaceList{}
+	}
+	changed := list.tree.Copy()
+	changed.Delete(remoteNamespace{namespace: namespace})
+	return namespaceList{changed}
+}
+
+func newNamespaceList(items []remoteNamespace) namespaceList {
+	if len(items) == 0 {
+		return namespaceList{}
+	}
+	tree := btree.NewBTreeGOptions(lessRemoteNamespace, btree.Options{Degree: namespaceListDegree, NoLocks: true})
+	for _, f := range items {
+		tree.Load(f)
+	}
+	return namespaceList{tree}
+}
+
+// code writes or reads the list like a slice.
+func (list *namespaceList) code(c *snapshotCodec, codeItem func(*remoteNamespace, *snapshotCodec)) {
+	items := slices.Collect(list.all)
+	codeList(c, &items, codeItem)
+	if !c.isReading {
+		return
+	}
+	*list = newNamespaceList(items)
+	if !slices.Equal(items, slices.Collect(list.all)) {
+		c.failCorrupt("the namespaces of a lease are not sorted")
+	}
+}
+
+func (l *lease) listsNamespace(namespace string) bool { return l.remoteNamespaces.contains(namespace) }
+
+// listNamespace adds a namespace to the list of a mutable lease, or raises its number there.
+func (s *State) listNamespace(l *lease, namespace string, number uint64) {
+	l.remoteNamespaces = l.remoteNamespaces.withNumber(number, namespace)
+	s.namespaceIndexOf(l).Set(l.remoteNamespaceKey(namespace))
+	s.countListedNamespaces(1)
+}
+
+// unlistNamespace removes a namespace from the list of a mutable lease. For a remote lease, use removeRegistration.
+func (s *State) unlistNamespace(l *lease, namespace string) {
+	l.remoteNamespaces = l.remoteNamespaces.without(namespace)
+	s.namespaceIndexOf(l).Delete(l.remoteNamespaceKey(namespace))
+	s.countListedNamespaces(1)
+}
+
+// unlistAll empties the list of a mutable lease.
+func (s *State) unlistAll(l *lease) {
+	s.indexRemoteNamespaces(l, unindexed)
+	s.countListedNamespaces(l.remoteNamespaces.len())
+	l.remoteNamespaces = namespaceList{}
+}
+
+// countListedNamespaces charges changes of a list to the budget of the entry. A whole list is removed in one step, so
+// a long one just uses up the budget.
+func (s *State) countListedNamespaces(count int) {
+	if !s.followsOldRule(oldUnchargedLists) {
+		s.countTouchedRecords(min(count, max(0, s.recordBudget-s.scratch.touchedRecords)))
+	}
+}
+
+// remoteNamespaceKey is an entry of the indexes that find the leases which list a namespace.
+type remoteNamespaceKey struct {
+	hash      uint64 // of the namespace
+	namespace string
+	lease     ID
+}
+
+func lessRemoteNamespaceKey(a, b remoteNamespaceKey) bool {
+	if a.hash != b.hash {
+		return a.hash < b.hash
+	}
+	return cmp.Or(cmp.Compare(a.namespace, b.namespace), bytes.Compare(a.lease[:], b.lease[:])) < 0
+}
+
+func (l *lease) remoteNamespaceKey(namespace string) remoteNamespaceKey {
+	return remoteNamespaceKey{hash: HashNamespace(namespace), namespace: namespace, lease: l.id}
+}
+
+func (s *State) namespaceIndexOf(l *lease) *btree.BTreeG[remoteNamespaceKey] {
+	if l.isRemote {
+		return s.derived.remoteLeaseNamespaces
+	}
+	return s.derived.remoteNamespaces
+}
+
+func (s *State) indexRemoteNamespaces(l *lease, change int) {
+	for f := range l.remoteNamespaces.all {
+		changeIndex(s.namespaceIndexOf(l), l.remoteNamespaceKey(f.namespace), change)
+	}
+}
+
+// remoteNamespaceKeysIn returns the entries of an index for the namespaces in some ranges, in order.
+func remoteNamespaceKeysIn(index *btree.BTreeG[remoteNamespaceKey], in hashRanges) []remoteNamespaceKey {
+	firstKey := func(hash uint64) remoteNamespaceKey { return remoteNamespaceKey{hash: hash} }
+	return slices.Collect(itemsIn(index, in, firstKey, func(k remoteNamespaceKey) uint64 { return k.hash }))
+}
