@@ -1,8 +1,14 @@
 // Package model explores small models of lockd's protocols. It visits every state that a
 // model can reach, in breadth-first order, and reports the first bad state with a
-// shortest sequence of steps to it. The models are in packages of their own: twopc for
-// two-phase commit, moves for ranges that move between groups, checkpoints for the remaining
-// time of a lease, and sessions for requests that are sent again.
+// shortest sequence of steps to it. The models are in packages of their own:
+//
+//   - twopc: two-phase commit
+//   - moves: ranges that move between groups
+//   - registration: a lease that acquires locks in another group
+//   - forced: the read at home, and the forced release of such a lock
+//   - sessions: requests that are sent again
+//   - waits: the end of a wait, and its withdrawal
+//   - checkpoints: the remaining time of a lease
 package model
 
 import (

@@ -29,3 +29,24 @@ func (s Step) String() string {
 		"{X}", "YX"[s.Transaction:s.Transaction+1],
 	).Replace(s.Text)
 }
+
+// Chosen returns a step that may never happen.
+func Chosen(text string) Step { return Step{Text: text, Chosen: true} }
+
+// A Stepper emits the steps that are possible in one state.
+type Stepper[S any] struct {
+	From S
+	emit func(Step, S)
+}
+
+// NewStepper returns a Stepper for the arguments of Model.NextSteps.
+func NewStepper[S any](from S, emit func(Step, S)) Stepper[S] { return Stepper[S]{from, emit} }
+
+// Step emits a step if it is possible. change turns a copy of From into the state after the step.
+func (x *Stepper[S]) Step(isPossible bool, step Step, change func(*S)) {
+	if isPossible {
+		next := x.From
+		change(&next)
+		x.emit(step, next)
+	}
+}

@@ -1,0 +1,199 @@
+// Package forced is a model of a lock whose holder has its home in another group: of the read at home that completes an
+// acquire (R29), and of a forced release with its barrier (R24). One lease acquires and releases the lock up to three
+// times, and an operator forces a release twice. Notes of a lost lock and their removals arrive late or repeatedly, a
+// forced release can be abandoned with its leader, and the barrier can expire at any time.
+//
+// The lease stands for all holders that arrive during a forced release. Its registration is in package registration.
+package forced
+
+import "lockd/internal/testing/model"
+
+// Rule is a rule of the protocol that an exploration can leave out.
+type Rule string
+
+// The rules.
+const (
+	ReadsAfterGrant    Rule = "the read at home begins after the grant"
+	ReadForgetsLoss    Rule = "the read at home removes the loss of an earlier token"
+	ForgetsOnlyEarlier Rule = "a loss is removed only for a greater token"
+	KeepsGreaterToken  Rule = "a late note does not replace the loss of a greater token"
+	NotesFirst         Rule = "the home group notes the loss before the lock is released"
+	ChecksNotedToken   Rule = "a forced release begins again for a holder that it has not noted"
+	BarrierStopsGrants Rule = "the barrier closes the lock to acquires"
+	BarrierStopsQueue  Rule = "the barrier closes the lock to its queue"
+	BarrierExpires     Rule = "the barrier of an abandoned release expires"
+)
+
+// The violations.
+const (
+	unnoticedLoss = "S1: a client relies on a lock that was taken from it, and its keepalives do not say so"
+	endedGrant    = "S6: a client is granted a lock after its lease has ended"
+	staleLoss     = "R24: a lock that was granted again is still listed as lost"
+	overtaken     = "R24: a new holder makes a forced release begin again, although its barrier stands"
+	closedForever = "progress: a request waits for a free lock forever"
+)
+
+const (
+	maxToken    = 3
+	maxReleases = 2
+)
+
+// tokenSet is a set of fencing tokens.
+type tokenSet uint8
+
+func (t tokenSet) has(token uint8) bool { return t&(1<<token) != 0 }
+
+// acquire is the open request of the client.
+type acquire struct {
+	isOpen, isQueued bool
+	token            uint8 // of its grant
+	isAfterEnd       bool  // the lease had ended at the grant
+	wasRead          bool  // without ReadsAfterGrant: a read has found the lease alive
+}
+
+// release is the forced release in progress.
+type release struct {
+	notedToken uint8 // 0: there is none
+	isNoted    bool
+}
+
+type state struct {
+	// The group of the lock.
+	lastToken, holder uint8
+	hasBarrier        bool
+	release           release
+	releaseCount      uint8
+
+	// The home group.
+	hasEnded  bool
+	lostToken uint8
+
+	// Messages on their way. They stay, because they may arrive again.
+	notes, removals tokenSet
+
+	acquire  acquire
+	reliesOn uint8 // the token of the client's latest response
+	fault    string
+}
+
+// Explore visits all states of the model without a rule, or with all rules if without is "".
+func Explore(without Rule) model.Report {
+	return model.Model[state]{CheckState: checkState, NextSteps: func(s state, emit func(model.Step, state)) {
+		x := stepper{Stepper: model.NewStepper(s, emit), without: without}
+		x.acquireSteps()
+		x.homeSteps()
+		x.releaseSteps()
+	}}.Explore()
+}
+
+func checkState(s state, quiet bool) string {
+	switch {
+	case s.reliesOn != 0 && s.holder == 0 && !s.hasEnded && s.lostToken == 0:
+		return unnoticedLoss
+	case quiet && s.acquire.isQueued:
+		return closedForever
+	}
+	return s.fault
+}
+
+// stepper emits the steps that are possible in one state.
+type stepper struct {
+	model.Stepper[state]
+	without Rule
+}
+
+func (x *stepper) keeps(r Rule) bool { return x.without != r }
+
+func (s *state) grant() {
+	if s.holder == 0 {
+		s.lastToken++
+		s.holder = s.lastToken
+	}
+	s.acquire.isQueued, s.acquire.token, s.acquire.isAfterEnd = false, s.holder, s.hasEnded
+}
+
+func (x *stepper) acquireSteps() {
+	was, a := &x.From, x.From.acquire
+	x.Step(!a.isOpen && was.lastToken < maxToken, model.Chosen("the client sends an acquire"), func(s *state) {
+		s.acquire.isOpen, s.acquire.wasRead = true, !x.keeps(ReadsAfterGrant) && !s.hasEnded
+	})
+	x.Step(a.isOpen && !a.isQueued && a.token == 0, model.Step{Text: "the acquire is applied"}, func(s *state) {
+		s.acquire.isQueued = true
+		if s.holder != 0 || !s.hasBarrier || !x.keeps(BarrierStopsGrants) {
+			s.grant()
+		}
+	})
+	x.Step(a.isQueued && (!was.hasBarrier || !x.keeps(BarrierStopsQueue)), model.Step{Text: "the queue is served"},
+		(*state).grant)
+
+	isLossStale := was.lostToken != 0 && was.lostToken < a.token
+	x.Step(a.token != 0, model.Step{Text: "the lease is read at home"}, func(s *state) {
+		switch {
+		case s.hasEnded && !a.wasRead:
+			s.acquire = acquire{} // 404
+		case isLossStale && x.keeps(ReadForgetsLoss):
+			s.removals |= 1 << a.token
+		default:
+			s.acquire, s.reliesOn = acquire{}, a.token
+			if a.isAfterEnd {
+				s.fault = endedGrant
+			} else if isLossStale {
+				s.fault = staleLoss
+			}
+		}
+	})
+	x.Step(was.reliesOn != 0 && !a.isOpen, model.Chosen("the client releases the lock"), func(s *state) {
+		s.reliesOn, s.holder = 0, 0
+	})
+	x.Step(was.reliesOn != 0 && was.lostToken != 0, model.Chosen("a keepalive reports the loss"), func(s *state) {
+		s.reliesOn = 0
+	})
+}
+
+func (x *stepper) homeSteps() {
+	was := &x.From
+	x.Step(!was.hasEnded, model.Chosen("the lease ends"), func(s *state) { s.hasEnded, s.lostToken = true, 0 })
+	for token := uint8(1); token <= maxToken; token++ {
+		isAwaited := was.release.notedToken == token && !was.release.isNoted
+		note := model.Step{Text: "the loss of token {n} is noted", Token: token, Chosen: !isAwaited}
+		x.Step(was.notes.has(token), note, func(s *state) {
+			s.release.isNoted = s.release.isNoted || isAwaited
+			if !s.hasEnded && (token > s.lostToken || !x.keeps(KeepsGreaterToken)) {
+				s.lostToken = token
+			}
+		})
+		removal := model.Step{Text: "the loss is removed for token {n}", Token: token, Chosen: was.acquire.token != token}
+		x.Step(was.removals.has(token) && (was.lostToken < token || !x.keeps(ForgetsOnlyEarlier)), removal,
+			func(s *state) { s.lostToken = 0 })
+	}
+}
+
+func (x *stepper) releaseSteps() {
+	was, r := &x.From, x.From.release
+	beginRound := func(s *state) {
+		s.release, s.hasBarrier = release{notedToken: s.holder}, true
+		s.notes |= 1 << s.holder
+	}
+	x.Step(r.notedToken == 0 && was.holder != 0 && was.releaseCount < maxReleases, model.Chosen("a forced release begins"),
+		func(s *state) {
+			s.releaseCount++
+			beginRound(s)
+		})
+	mayContinue := r.isNoted || r.notedToken != 0 && !x.keeps(NotesFirst)
+	x.Step(mayContinue, model.Step{Text: "the forced release continues"}, func(s *state) {
+		if s.holder <= r.notedToken || !x.keeps(ChecksNotedToken) {
+			s.holder, s.release, s.hasBarrier = 0, release{}, false
+			return
+		}
+		if s.hasBarrier {
+			s.fault = overtaken
+		}
+		beginRound(s)
+	})
+	x.Step(r.notedToken != 0, model.Chosen("the leader changes, and the release is abandoned"), func(s *state) {
+		s.release = release{}
+	})
+	x.Step(was.hasBarrier && x.keeps(BarrierExpires), model.Step{Text: "the barrier expires"}, func(s *state) {
+		s.hasBarrier = false
+	})
+}

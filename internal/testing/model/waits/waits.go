@@ -1,0 +1,333 @@
+// Package waits is a model of how a wait ends (R13, R30). Two attempts of one lease acquire a lock that a rival holds
+// at first. They have the same idempotency key, or only one has a key, and its client can withdraw the key. Each
+// attempt is sent up to twice, and each send is applied late or never. Responses are lost, clients leave, and the
+// leader changes once.
+//
+// The grace period and the wait can end at any moment, so no rule depends on their lengths. A move looks like a change
+// of the leader. Records do not expire; package sessions has their deletion.
+package waits
+
+import "lockd/internal/testing/model"
+
+// Rule is a rule of the protocol that an exploration can leave out.
+type Rule string
+
+// The rules.
+const (
+	CancelsDetached      Rule = "the leader cancels an attempt that stays detached"
+	InheritsDetached     Rule = "an inherited attempt starts detached"
+	DeposedFailsCalls    Rule = "a deposed leader fails its calls before it applies later entries"
+	TakesBackUndelivered Rule = "the leader takes back what it granted to a detached attempt"
+	SparesEarlierTerms   Rule = "the leader never takes back a grant of an earlier term"
+	WaitOverKeepsGrant   Rule = "the end of a wait takes no grant back"
+	CancelNamesSend      Rule = "a Cancel has no effect after a later send"
+	ReplayIsRecipient    Rule = "an attempt that gets the grant of its key becomes a recipient"
+	RepeatIsRecipient    Rule = "an attempt that finds the lock held by its lease becomes a recipient"
+	CancelDeletesKey     Rule = "a Cancel deletes the key of the grant that it takes back"
+	KeyStaysWhileUsed    Rule = "a Cancel keeps a key that another attempt has used"
+	CancelKeepsVoidKey   Rule = "a Cancel keeps a void key"
+	NodeCancelsUnkeyed   Rule = "the serving node cancels an unkeyed attempt whose client has left"
+	WithdrawalCancels    Rule = "a withdrawal cancels the attempts of its key and takes back their grant"
+	WithdrawalVoids      Rule = "a withdrawal voids its key"
+	WithdrawalSpares     Rule = "a withdrawal keeps a lock on which another request relies"
+	ClientIgnoresGrant   Rule = "a client ignores a grant under a key that it has withdrawn"
+)
+
+// The violations.
+const (
+	takenBack      = "S1: a client relies on a lock that was taken back"
+	ghostWaiter    = "R13: an attempt waits forever without a call"
+	ghostHolder    = "R13: a grant that was certainly not delivered stays"
+	grantedTwice   = "R8: a key whose grant was delivered is granted again"
+	refusedRetry   = "R8: a retry is told that its grant was released, although no client has released it"
+	afterWithdrawn = "R30: a withdrawn key holds or awaits the lock"
+)
+
+// Clients says which of the two attempts have the key.
+type Clients [2]bool
+
+// The clients that are worth exploring.
+var (
+	KeyAndRetry   = Clients{true, true}
+	KeyAndUnkeyed = Clients{true, false}
+)
+
+const maxSends = 2
+
+// sendSet is a set of the numbers of sends.
+type sendSet uint8
+
+func (s sendSet) has(send uint8) bool { return s&(1<<send) != 0 }
+
+// attempt is an attempt at its serving node, on the network, at the leader and in the log.
+type attempt struct {
+	sendCount    uint8
+	isFinished   bool // its client has a response, or has left
+	sends        sendSet
+	nodeCancel   uint8 // the send that the serving node cancels
+	grantIsSent  bool  // to the last send
+	grantIsValid bool  // no client has released the lock since that response was made
+	relies       bool  // its client believes that it holds the lock
+
+	hasCall       bool  // a call is open, perhaps at a deposed leader
+	isAttached    bool  // as the current leader believes
+	isUndelivered bool  // the current leader has granted it while it was detached
+	leaderCancel  uint8 // the send for which the leader has proposed a Cancel
+	isWaitOver    bool  // the reason of that Cancel
+
+	lastSend              uint8
+	isQueued, isRecipient bool
+}
+
+type keyState uint8
+
+const (
+	noKey keyState = iota // or a pending one, which only makes a retry join the queue
+	granted
+	released // or taken back
+	void
+)
+
+type state struct {
+	attempts           [2]attempt
+	key                keyState
+	isHeld, rivalHolds bool
+	hasLeaderChanged   bool
+
+	isWithdrawing, isWithdrawn bool
+	wasKeyDelivered            bool
+	wasReleased                bool
+	fault                      string
+}
+
+// Explore visits all states of the model without a rule, or with all rules if without is "".
+func Explore(hasKey Clients, without Rule) model.Report {
+	return model.Model[state]{
+		StartState: state{rivalHolds: true},
+		CheckState: hasKey.checkState,
+		NextSteps: func(s state, emit func(model.Step, state)) {
+			x := stepper{Stepper: model.NewStepper(s, emit), hasKey: hasKey, without: without}
+			x.groupSteps()
+			x.withdrawalSteps()
+			for i := range s.attempts {
+				x.nodeSteps(i)
+				x.cancelSteps(i)
+			}
+		},
+	}.Explore()
+}
+
+func (hasKey Clients) checkState(s state, quiet bool) string {
+	for i, a := range s.attempts {
+		switch {
+		case a.relies && !s.isHeld:
+			return takenBack
+		case s.isWithdrawn && hasKey[i] && (a.isQueued || a.isRecipient):
+			return afterWithdrawn
+		case quiet && a.isQueued && !a.hasCall:
+			return ghostWaiter
+		case quiet && a.isRecipient && (a.isUndelivered || !hasKey[i] && a.isFinished && !a.relies):
+			return ghostHolder
+		}
+	}
+	return s.fault
+}
+
+// stepper emits the steps that are possible in one state.
+type stepper struct {
+	model.Stepper[state]
+	hasKey  Clients
+	without Rule
+}
+
+func (x *stepper) keeps(r Rule) bool { return x.without != r }
+
+func (x *stepper) groupSteps() {
+	was := &x.From
+	x.Step(was.rivalHolds, model.Chosen("the rival releases the lock"), func(s *state) {
+		s.rivalHolds = false
+		for i := range s.attempts {
+			if s.attempts[i].isQueued {
+				x.grant(s, i)
+			}
+		}
+	})
+	x.Step((was.attempts[0].relies || was.attempts[1].relies) && !was.wasReleased, model.Chosen("a client releases the lock"),
+		func(s *state) {
+			s.wasReleased = true
+			s.removeHolder()
+			for i := range s.attempts {
+				s.attempts[i].relies, s.attempts[i].grantIsValid = false, false
+			}
+		})
+	x.Step(!was.hasLeaderChanged, model.Chosen("the leader changes"), func(s *state) {
+		s.hasLeaderChanged = true
+		for i := range s.attempts {
+			a := &s.attempts[i]
+			a.hasCall = a.hasCall && !x.keeps(DeposedFailsCalls)
+			a.isAttached = a.isQueued && !x.keeps(InheritsDetached)
+			a.isUndelivered = a.isRecipient && !x.keeps(SparesEarlierTerms)
+			a.leaderCancel, a.isWaitOver = 0, false // an entry of another term has no effect (R-time)
+		}
+	})
+}
+
+func (s *state) removeHolder() {
+	s.isHeld = false
+	if s.key == granted {
+		s.key = released
+	}
+	for i := range s.attempts {
+		s.attempts[i].isRecipient, s.attempts[i].isUndelivered = false, false
+	}
+}
+
+func (x *stepper) nodeSteps(i int) {
+	was := x.From.attempts[i]
+	step := func(isPossible bool, text string, send uint8, change func(*state, *attempt)) {
+		step := model.Step{Text: "{T} " + text, Transaction: uint8(i), Token: send, Chosen: true}
+		x.Step(isPossible, step, func(s *state) { change(s, &s.attempts[i]) })
+	}
+	step(!was.isFinished && was.sendCount < maxSends, "is sent", 0, func(_ *state, a *attempt) {
+		a.closeCall()
+		a.sendCount++
+		a.sends |= 1 << a.sendCount
+	})
+	step(!was.isFinished && was.sendCount > 0, "loses its client", 0, func(_ *state, a *attempt) {
+		a.closeCall()
+		a.isFinished = true
+		if !x.hasKey[i] && x.keeps(NodeCancelsUnkeyed) {
+			a.nodeCancel = a.sendCount
+		}
+	})
+	step(was.grantIsSent, "delivers its grant", 0, func(s *state, a *attempt) {
+		isIgnored := x.hasKey[i] && s.isWithdrawing && x.keeps(ClientIgnoresGrant)
+		a.isFinished, a.relies = true, a.grantIsValid && !isIgnored
+		a.grantIsSent, a.grantIsValid = false, false
+		s.wasKeyDelivered = s.wasKeyDelivered || x.hasKey[i]
+	})
+	for send := uint8(1); send <= was.sendCount; send++ {
+		step(was.sends.has(send), "has send {n} applied", send, func(s *state, _ *attempt) { x.applySend(s, i, send) })
+	}
+}
+
+func (a *attempt) closeCall() {
+	a.hasCall, a.isAttached, a.grantIsSent, a.grantIsValid = false, false, false, false
+}
+
+// respond completes the call of an attempt. The node may send a refused attempt again, as after a lost response.
+func (a *attempt) respond(isGranted bool) {
+	if isGranted && a.hasCall {
+		a.grantIsSent, a.grantIsValid = true, true
+	}
+	a.hasCall, a.isAttached, a.isQueued = false, false, false
+}
+
+func (x *stepper) applySend(s *state, i int, send uint8) {
+	a := &s.attempts[i]
+	a.sends &^= 1<<(send+1) - 1 // earlier sends have no effect any more (R27)
+	a.lastSend, a.isUndelivered = send, false
+	a.hasCall = send == a.sendCount && !a.isFinished
+	a.isAttached = a.hasCall
+	switch {
+	case x.hasKey[i] && s.key == void:
+		a.respond(false)
+	case x.hasKey[i] && s.key == released:
+		if !s.wasReleased {
+			s.fault = refusedRetry
+		}
+		a.respond(false)
+	case x.hasKey[i] && s.key == granted:
+		a.isRecipient = a.isRecipient || x.keeps(ReplayIsRecipient)
+		a.isUndelivered = a.isRecipient && !a.isAttached
+		a.respond(true)
+	case s.rivalHolds:
+		a.isQueued = true
+	case s.isHeld && !x.keeps(RepeatIsRecipient):
+		a.respond(true)
+	default:
+		x.grant(s, i)
+	}
+}
+
+func (x *stepper) grant(s *state, i int) {
+	if x.hasKey[i] {
+		if s.wasKeyDelivered {
+			s.fault = grantedTwice
+		}
+		s.key = granted
+	}
+	a := &s.attempts[i]
+	s.isHeld, a.isRecipient, a.isUndelivered = true, true, !a.isAttached
+	a.respond(true)
+}
+
+func (x *stepper) cancelSteps(i int) {
+	was := x.From.attempts[i]
+	step := func(isPossible bool, step model.Step, change func(*state, *attempt)) {
+		step.Transaction = uint8(i)
+		x.Step(isPossible, step, func(s *state) { change(s, &s.attempts[i]) })
+	}
+	isDetached := was.isQueued && !was.isAttached && x.keeps(CancelsDetached) ||
+		was.isUndelivered && x.keeps(TakesBackUndelivered)
+	step(isDetached && was.leaderCancel == 0, model.Step{Text: "the grace of {T} is over"}, func(_ *state, a *attempt) {
+		a.leaderCancel = a.lastSend
+	})
+	step(was.isQueued && was.leaderCancel == 0, model.Chosen("the wait of {T} is over"), func(_ *state, a *attempt) {
+		a.leaderCancel, a.isWaitOver = a.lastSend, true
+	})
+	step(was.leaderCancel != 0, model.Step{Text: "the leader's Cancel of {T} is applied"}, func(s *state, a *attempt) {
+		a.leaderCancel, a.isWaitOver = 0, false
+		x.applyCancel(s, i, was.leaderCancel, !was.isWaitOver || !x.keeps(WaitOverKeepsGrant))
+	})
+	step(was.nodeCancel != 0, model.Step{Text: "the node's Cancel of {T} is applied"}, func(s *state, a *attempt) {
+		a.nodeCancel, a.sends = 0, 0 // it voids the sends that have not arrived (R27)
+		x.applyCancel(s, i, was.nodeCancel, true)
+	})
+}
+
+func (x *stepper) applyCancel(s *state, i int, send uint8, takesBack bool) {
+	a, other := &s.attempts[i], &s.attempts[1-i]
+	switch {
+	case send < a.lastSend && x.keeps(CancelNamesSend):
+	case a.isQueued:
+		a.respond(false)
+	case x.hasKey[i] && s.key == void && !x.keeps(CancelKeepsVoidKey):
+		s.key = noKey
+	case a.isRecipient && takesBack:
+		a.isRecipient, a.isUndelivered = false, false
+		isKeyUsed := x.hasKey[1-i] && other.isRecipient && x.keeps(KeyStaysWhileUsed)
+		if x.hasKey[i] && !isKeyUsed && x.keeps(CancelDeletesKey) {
+			s.key = noKey
+		}
+		if !other.isRecipient {
+			s.removeHolder()
+		}
+	}
+}
+
+func (x *stepper) withdrawalSteps() {
+	was := &x.From
+	x.Step(!was.isWithdrawing && !was.wasKeyDelivered, model.Chosen("the client withdraws its key"), func(s *state) {
+		s.isWithdrawing = true
+	})
+	// It may be applied again at any time.
+	x.Step(was.isWithdrawing, model.Chosen("the withdrawal is applied"), func(s *state) {
+		s.isWithdrawn, s.key = true, noKey
+		if x.keeps(WithdrawalVoids) {
+			s.key = void
+		}
+		wasRecipient := false
+		for i := range s.attempts {
+			if a := &s.attempts[i]; x.hasKey[i] && x.keeps(WithdrawalCancels) {
+				wasRecipient = wasRecipient || a.isRecipient
+				a.isRecipient, a.isUndelivered = false, false
+				a.respond(false)
+			}
+		}
+		isNeeded := s.attempts[0].isRecipient || s.attempts[1].isRecipient
+		if wasRecipient && (!isNeeded || !x.keeps(WithdrawalSpares)) {
+			s.removeHolder()
+		}
+	})
+}
