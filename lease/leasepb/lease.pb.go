@@ -297,6 +297,7 @@ const (
 	Code_TOO_MANY_LEASES      Code = 18 // max_leases_per_caller; since format 3
 	Code_NEEDS_TRANSACTION    Code = 19 // send the acquire to the home group of the lease instead; since format 4
 	Code_NEEDS_REGISTRATION   Code = 20 // for_lock_group: send Register with the ticket, then the acquire again; since format 6
+	Code_WITHDRAWN            Code = 30 // the idempotency key of the acquire is withdrawn; since format 6
 )
 
 // Enum value maps for Code.
@@ -323,6 +324,7 @@ var (
 		18: "TOO_MANY_LEASES",
 		19: "NEEDS_TRANSACTION",
 		20: "NEEDS_REGISTRATION",
+		30: "WITHDRAWN",
 	}
 	Code_value = map[string]int32{
 		"OK":                   0,
@@ -346,6 +348,7 @@ var (
 		"TOO_MANY_LEASES":      18,
 		"NEEDS_TRANSACTION":    19,
 		"NEEDS_REGISTRATION":   20,
+		"WITHDRAWN":            30,
 	}
 )
 
@@ -1780,7 +1783,10 @@ type Acquire struct {
 	// begins. Not with one_shot. Since format 6.
 	ForLockGroup bool `protobuf:"varint,11,opt,name=for_lock_group,json=forLockGroup,proto3" json:"for_lock_group,omitempty"`
 	// With for_lock_group, after NEEDS_REGISTRATION: from the result of Register, unchanged.
-	Registration  *Registration `protobuf:"bytes,12,opt,name=registration,proto3" json:"registration,omitempty"`
+	Registration *Registration `protobuf:"bytes,12,opt,name=registration,proto3" json:"registration,omitempty"`
+	// Set if the entry withdraws the acquire that has the same idempotency key. It then grants nothing, and its
+	// result is WITHDRAWN; with more, the leader first takes back the grants in other groups. Since format 6.
+	Withdrawal    *Withdrawal `protobuf:"bytes,30,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1899,6 +1905,58 @@ func (x *Acquire) GetRegistration() *Registration {
 	return nil
 }
 
+func (x *Acquire) GetWithdrawal() *Withdrawal {
+	if x != nil {
+		return x.Withdrawal
+	}
+	return nil
+}
+
+// Withdrawal has the terms of a withdrawn acquire (R30).
+type Withdrawal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WaitMs        int64                  `protobuf:"varint,1,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // of the acquire: its key stays void for so much longer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Withdrawal) Reset() {
+	*x = Withdrawal{}
+	mi := &file_lease_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Withdrawal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Withdrawal) ProtoMessage() {}
+
+func (x *Withdrawal) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Withdrawal.ProtoReflect.Descriptor instead.
+func (*Withdrawal) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Withdrawal) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
 // Register makes the home group of a lease list a namespace under a new number, so that the end of the
 // lease reaches the locks there (R29). It may be applied twice. The result has a Registration. It is
 // LEASE_NOT_FOUND if the lease has ended or is fenced, and NEEDS_TRANSACTION if the home stores the key.
@@ -1914,7 +1972,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1926,7 +1984,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1939,7 +1997,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{13}
+	return file_lease_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Register) GetLease() []byte {
@@ -1985,7 +2043,7 @@ type Registration struct {
 
 func (x *Registration) Reset() {
 	*x = Registration{}
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2055,7 @@ func (x *Registration) String() string {
 func (*Registration) ProtoMessage() {}
 
 func (x *Registration) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2068,7 @@ func (x *Registration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registration.ProtoReflect.Descriptor instead.
 func (*Registration) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{14}
+	return file_lease_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Registration) GetTicket() uint64 {
@@ -2060,7 +2118,7 @@ type ForgetLostLocks struct {
 
 func (x *ForgetLostLocks) Reset() {
 	*x = ForgetLostLocks{}
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2130,7 @@ func (x *ForgetLostLocks) String() string {
 func (*ForgetLostLocks) ProtoMessage() {}
 
 func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2143,7 @@ func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLostLocks.ProtoReflect.Descriptor instead.
 func (*ForgetLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{15}
+	return file_lease_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ForgetLostLocks) GetLease() []byte {
@@ -2113,7 +2171,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2183,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2196,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{16}
+	return file_lease_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -2194,7 +2252,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2264,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2277,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Release) GetLease() []byte {
@@ -2311,7 +2369,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2381,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +2394,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -2371,7 +2429,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2441,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2454,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -2442,7 +2500,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2512,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2525,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -2524,7 +2582,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2594,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2607,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -2621,7 +2679,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2691,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2704,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -2689,7 +2747,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2701,7 +2759,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2714,7 +2772,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -2757,7 +2815,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2827,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2840,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -2844,7 +2902,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +2914,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +2927,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -2890,7 +2948,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2960,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2973,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -2954,7 +3012,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3024,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3037,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -3035,7 +3093,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +3105,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3060,7 +3118,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -3082,7 +3140,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3094,7 +3152,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3107,7 +3165,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -3149,7 +3207,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3219,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3232,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -3195,7 +3253,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3207,7 +3265,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3220,7 +3278,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -3255,7 +3313,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3267,7 +3325,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3338,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -3319,7 +3377,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3331,7 +3389,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3344,7 +3402,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -3411,7 +3469,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3481,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3494,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -3480,7 +3538,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3492,7 +3550,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3505,7 +3563,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -3541,7 +3599,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3611,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3624,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -3595,7 +3653,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3607,7 +3665,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3620,7 +3678,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3669,7 +3727,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3681,7 +3739,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3694,7 +3752,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3749,7 +3807,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3761,7 +3819,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3774,7 +3832,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3794,7 +3852,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +3864,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3819,7 +3877,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3839,7 +3897,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +3909,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +3922,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -3895,7 +3953,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3907,7 +3965,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3920,7 +3978,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -3962,7 +4020,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4032,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4045,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4014,7 +4072,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4084,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4097,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4066,7 +4124,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4136,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4149,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4118,7 +4176,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4188,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4201,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -4164,7 +4222,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4234,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4247,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4223,7 +4281,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4293,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4306,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4264,7 +4322,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4276,7 +4334,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4289,7 +4347,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4316,7 +4374,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4328,7 +4386,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4341,7 +4399,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4368,7 +4426,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +4438,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +4451,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Import) GetMove() *Move {
@@ -4443,7 +4501,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4455,7 +4513,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4468,7 +4526,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4502,7 +4560,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4514,7 +4572,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4527,7 +4585,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4547,7 +4605,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4559,7 +4617,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4572,7 +4630,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4592,7 +4650,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4604,7 +4662,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4617,7 +4675,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4686,7 +4744,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4756,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4769,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Result) GetCode() Code {
@@ -4983,7 +5041,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5053,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5066,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -5085,7 +5143,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5097,7 +5155,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5110,7 +5168,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -5201,7 +5259,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5271,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5284,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5321,7 +5379,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5333,7 +5391,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5346,7 +5404,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -5511,7 +5569,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5523,7 +5581,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5536,7 +5594,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5657,7 +5715,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5669,7 +5727,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5682,7 +5740,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5850,7 +5908,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x82\x04\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xbe\x04\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -5865,7 +5923,13 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"namesOwner\x12$\n" +
 	"\x0efor_lock_group\x18\v \x01(\bR\fforLockGroup\x12@\n" +
-	"\fregistration\x18\f \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\"\x88\x01\n" +
+	"\fregistration\x18\f \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12:\n" +
+	"\n" +
+	"withdrawal\x18\x1e \x01(\v2\x1a.lockd.lease.v1.WithdrawalR\n" +
+	"withdrawal\"%\n" +
+	"\n" +
+	"Withdrawal\x12\x17\n" +
+	"\await_ms\x18\x01 \x01(\x03R\x06waitMs\"\x88\x01\n" +
 	"\bRegister\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x16\n" +
@@ -6225,7 +6289,7 @@ const file_lease_proto_rawDesc = "" +
 	"\fCancelReason\x12\x14\n" +
 	"\x10CANCEL_WAIT_OVER\x10\x00\x12\x16\n" +
 	"\x12CANCEL_CLIENT_GONE\x10\x01\x12\x14\n" +
-	"\x10CANCEL_NODE_GONE\x10\x02*\xf4\x02\n" +
+	"\x10CANCEL_NODE_GONE\x10\x02*\x83\x03\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\n" +
 	"\n" +
@@ -6251,7 +6315,8 @@ const file_lease_proto_rawDesc = "" +
 	"GROUP_FULL\x10\x11\x12\x13\n" +
 	"\x0fTOO_MANY_LEASES\x10\x12\x12\x15\n" +
 	"\x11NEEDS_TRANSACTION\x10\x13\x12\x16\n" +
-	"\x12NEEDS_REGISTRATION\x10\x14*\x92\x01\n" +
+	"\x12NEEDS_REGISTRATION\x10\x14\x12\r\n" +
+	"\tWITHDRAWN\x10\x1e*\x92\x01\n" +
 	"\tEventType\x12\x12\n" +
 	"\x0eEVENT_ACQUIRED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_RELEASED\x10\x01\x12\x11\n" +
@@ -6274,7 +6339,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
@@ -6296,56 +6361,57 @@ var file_lease_proto_goTypes = []any{
 	(*LockRequest)(nil),           // 17: lockd.lease.v1.LockRequest
 	(*Attempt)(nil),               // 18: lockd.lease.v1.Attempt
 	(*Acquire)(nil),               // 19: lockd.lease.v1.Acquire
-	(*Register)(nil),              // 20: lockd.lease.v1.Register
-	(*Registration)(nil),          // 21: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 22: lockd.lease.v1.ForgetLostLocks
-	(*ReleaseRef)(nil),            // 23: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 24: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 25: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 26: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 27: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 28: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 29: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 30: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 31: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 32: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 33: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 34: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 35: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 36: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 37: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 38: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 39: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 40: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 41: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 42: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 43: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 44: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 45: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 46: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 47: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 48: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 49: lockd.lease.v1.CheckpointTimers
-	(*PromiseCheckpoint)(nil),     // 50: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 51: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 52: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 53: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 54: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 55: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 56: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 57: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 58: lockd.lease.v1.Import
-	(*Activate)(nil),              // 59: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 60: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 61: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 62: lockd.lease.v1.Discard
-	(*Result)(nil),                // 63: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 64: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 65: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 66: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 67: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 68: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 69: lockd.lease.v1.Event
+	(*Withdrawal)(nil),            // 20: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 21: lockd.lease.v1.Register
+	(*Registration)(nil),          // 22: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 23: lockd.lease.v1.ForgetLostLocks
+	(*ReleaseRef)(nil),            // 24: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 25: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 26: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 27: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 28: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 29: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 30: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 31: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 32: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 33: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 34: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 35: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 36: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 37: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 38: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 39: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 40: lockd.lease.v1.RemoveIdleLeases
+	(*Cancel)(nil),                // 41: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 42: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 43: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 44: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 45: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 46: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 47: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 48: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 49: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 50: lockd.lease.v1.CheckpointTimers
+	(*PromiseCheckpoint)(nil),     // 51: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 52: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 53: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 54: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 55: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 56: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 57: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 58: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 59: lockd.lease.v1.Import
+	(*Activate)(nil),              // 60: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 61: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 62: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 63: lockd.lease.v1.Discard
+	(*Result)(nil),                // 64: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 65: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 66: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 67: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 68: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 69: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 70: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	10,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -6354,34 +6420,34 @@ var file_lease_proto_depIdxs = []int32{
 	13,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
 	16,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	19,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	24,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	40,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	41,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	45,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	46,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	47,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	53,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	26,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	28,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	31,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	32,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	34,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	35,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	37,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	57,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	58,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	59,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	60,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	61,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	62,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	55,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	42,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	43,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	25,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	41,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	42,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	46,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	47,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	48,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	54,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	27,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	29,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	32,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	33,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	35,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	36,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	38,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	58,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	59,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	60,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	61,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	62,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	63,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	56,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	43,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	44,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	14,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	49,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	39,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	20,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	22,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	50,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	40,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	21,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	23,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
 	12,  // 34: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
 	12,  // 35: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
 	7,   // 36: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
@@ -6391,79 +6457,80 @@ var file_lease_proto_depIdxs = []int32{
 	17,  // 40: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
 	18,  // 41: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
 	7,   // 42: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	21,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	10,  // 44: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	64,  // 45: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	23,  // 46: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	1,   // 47: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	25,  // 48: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	19,  // 49: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	25,  // 50: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	2,   // 51: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	27,  // 52: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	5,   // 53: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	8,   // 54: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	29,  // 55: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	3,   // 56: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	25,  // 57: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	25,  // 58: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	27,  // 59: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	18,  // 60: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	33,  // 61: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	36,  // 62: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	64,  // 63: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	38,  // 64: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	38,  // 65: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	8,   // 66: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	18,  // 67: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	4,   // 68: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	44,  // 69: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	8,   // 70: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	8,   // 71: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	48,  // 72: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	8,   // 73: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	51,  // 74: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	52,  // 75: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	50,  // 76: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	30,  // 77: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	48,  // 78: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	54,  // 79: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	12,  // 80: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	56,  // 81: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	56,  // 82: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	56,  // 83: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	56,  // 84: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	56,  // 85: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	56,  // 86: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	5,   // 87: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	64,  // 88: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	64,  // 89: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	8,   // 90: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	8,   // 91: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	18,  // 92: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	25,  // 93: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	67,  // 94: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	44,  // 95: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	21,  // 96: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 97: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 98: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 99: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 100: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 101: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 102: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	65,  // 103: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	66,  // 104: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	66,  // 105: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	7,   // 106: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	64,  // 107: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	64,  // 108: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	6,   // 109: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 110: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	22,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	20,  // 44: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	10,  // 45: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	65,  // 46: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	24,  // 47: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	1,   // 48: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	26,  // 49: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	19,  // 50: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	26,  // 51: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	2,   // 52: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	28,  // 53: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	5,   // 54: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	8,   // 55: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	30,  // 56: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	3,   // 57: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	26,  // 58: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	26,  // 59: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	28,  // 60: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	18,  // 61: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	34,  // 62: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	37,  // 63: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	65,  // 64: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	39,  // 65: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	39,  // 66: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	8,   // 67: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	18,  // 68: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	4,   // 69: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	45,  // 70: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	8,   // 71: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	8,   // 72: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	49,  // 73: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	8,   // 74: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	52,  // 75: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	53,  // 76: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	51,  // 77: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	31,  // 78: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	49,  // 79: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	55,  // 80: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	12,  // 81: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 82: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	57,  // 83: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	57,  // 84: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	57,  // 85: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	57,  // 86: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	57,  // 87: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	5,   // 88: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	65,  // 89: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	65,  // 90: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	8,   // 91: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	8,   // 92: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	18,  // 93: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	26,  // 94: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	68,  // 95: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	45,  // 96: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	22,  // 97: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 98: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 99: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 100: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 101: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 102: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 103: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	66,  // 104: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	67,  // 105: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	67,  // 106: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	7,   // 107: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	65,  // 108: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	65,  // 109: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	6,   // 110: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 111: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	112, // [112:112] is the sub-list for method output_type
+	112, // [112:112] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -6504,17 +6571,17 @@ func file_lease_proto_init() {
 		(*Command_Register)(nil),
 		(*Command_ForgetLostLocks)(nil),
 	}
-	file_lease_proto_msgTypes[34].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[38].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[58].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[61].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[35].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[39].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[59].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[62].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   63,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
