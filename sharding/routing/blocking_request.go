@@ -15,18 +15,21 @@ type BlockingQuery struct {
 	WaitUntil      time.Duration
 }
 
-func (j *BlockingQuery) leave(now time.Duration, why leaving, open bool) (job, time.Duration) {
-	if why.gone || errors.Is(why.err, ErrStopping) {
-		return j.QueryRequest.leave(now, why, open)
+func (j *BlockingQuery) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	if r.isAbandonment() && !r.hasClientLeft && !errors.Is(r.err, ErrStopping) && !s.isFinalStep {
+		r.kind = waitOver
 	}
-	j.Query = j.ImmediateQuery
-	return &j.QueryRequest, now + AnswerTimeout
+	if j.advance(now, s, r) == readNow {
+		j.Query = j.ImmediateQuery
+		s.beginFinalStep(s.hash, now+AnswerTimeout)
+	}
+	return j.state == finished
 }
 
 // NewBlockingRequest is NewRequestByHash for a blocking query.
 func (c *Requests) NewBlockingRequest(hash uint64, j *BlockingQuery) *LeaderRequest {
 	e := c.NewRequestByHash(hash, j)
-	e.limit, e.waits = j.WaitUntil, true
-	e.search.patience, e.search.latest = j.WaitUntil, j.WaitUntil // the group may elect a leader meanwhile
+	e.waits = true
+	e.search.patience, e.search.deadline = j.WaitUntil, j.WaitUntil // the group may elect a leader meanwhile
 	return e
 }

@@ -24,11 +24,11 @@ func TestS6ReservedResultAfterALostAnswer(t *testing.T) {
 		j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}, Token: 5,
 		}}}, 0)
-		s := &search{requests: routingCore(nil), latest: time.Hour}
-		if c.lost && j.judge(0, s, Target{Node: here, Term: 1}, nil, consensus.ErrOutcomeUnknown) {
+		s := &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+		if c.lost && j.handleResponse(0, s, newResponse(Target{Node: here, Term: 1}, nil, consensus.ErrOutcomeUnknown)) {
 			t.Fatalf("%s: not sent again", name)
 		}
-		j.judge(time.Second, s, Target{Node: there, Term: 2}, nil, ErrReserved)
+		j.handleResponse(time.Second, s, newResponse(Target{Node: there, Term: 2}, nil, ErrReserved))
 		if _, err := j.answer(); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
@@ -44,18 +44,21 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 	cmd := withLease(0)
 	cmd.Key = aKey(1)
 	j := newCommand(core, cmd, 0)
-	s := &search{latest: time.Hour, group: ring.GroupForHash(home), requests: core, follows: true, hash: home}
+	s := &leaderSearch{deadline: time.Hour, group: ring.GroupForHash(home), requests: core, followsHash: true, hash: home}
 	replay := &leasepb.Result{HasIdempotencyKey: true, Replayed: true, Grants: []*leasepb.Grant{{Namespace: elsewhere(ring, "jobs"), Lock: "x", Token: 1}}}
-	if j.judge(0, s, Target{Node: here, Term: 1}, replay, nil) || s.group == ring.GroupForHash(home) {
+	if j.handleResponse(0, s, newResponse(Target{Node: here, Term: 1}, replay, nil)) || s.group == ring.GroupForHash(home) {
 		t.Fatal("the other group was not asked about the lease")
 	}
-	if then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true); then != nil {
+	if !j.handleResponse(time.Second, s, timedOut) {
 		t.Error("there is nothing to undo")
 	}
 	if _, err := j.answer(); !errors.Is(err, api.ErrOutcomeUnknown) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// timedOut is the end of a request whose leader has not responded.
+var timedOut = response{kind: interrupted, err: ErrNoAnswer}
 
 // routingCore returns the Requests of a node that routes by a ring.
 func routingCore(ring *ring.Ring) *Requests {
@@ -91,16 +94,18 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 		"direct, the lease is over":       {isDirect: true, isLost: true, code: leasepb.Code_LEASE_NOT_FOUND, isUnknown: true}, // the other group may not know yet
 		"direct, it is granted (again)":   {isDirect: true, isLost: true, code: leasepb.Code_OK},
 	} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{requests: routingCore(nil), latest: time.Hour}
-		j.isDirect = c.isDirect
-		j.question(0, Target{})
-		if c.isLost {
-			j.judge(0, s, Target{}, nil, ErrLeaderChanged)
-			j.question(0, Target{})
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+		if c.isDirect {
+			j.state = sendingDirect
 		}
-		isDone := j.judge(0, s, Target{}, &leasepb.Result{Code: c.code, BlockingLocks: c.blocking}, nil)
-		if _, _, err := s.next(0, consensus.ReplicaStatus{}); isDone == c.isUnknown || errors.Is(err, api.ErrOutcomeUnknown) != c.isUnknown {
-			t.Errorf("%s: done: %t, and the search ends with %v", name, isDone, err)
+		j.buildRequest(0, Target{})
+		if c.isLost {
+			j.handleResponse(0, s, newResponse(Target{}, nil, ErrLeaderChanged))
+			j.buildRequest(0, Target{})
+		}
+		isDone := j.handleResponse(0, s, newResponse(Target{}, &leasepb.Result{Code: c.code, BlockingLocks: c.blocking}, nil))
+		if isDone == c.isUnknown || (j.state == cancelling) != c.isUnknown {
+			t.Errorf("%s: done: %t, in state %d", name, isDone, j.state)
 		}
 	}
 }
@@ -109,21 +114,23 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 // says that it was never granted.
 func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 	for wasGranted, want := range map[bool]error{false: ErrNoAnswer, true: api.ErrOutcomeUnknown} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &search{requests: routingCore(nil), latest: time.Hour}
-		j.isDirect, j.acquire.Locks = wasGranted, []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
-		j.question(0, Target{})
-		then, _ := j.leave(time.Second, leaving{err: ErrNoAnswer}, true)
-		if then == nil {
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+		if wasGranted {
+			j.state = sendingDirect
+		}
+		j.acquire.Locks = []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
+		j.buildRequest(0, Target{})
+		if j.handleResponse(time.Second, s, timedOut) {
 			t.Fatal("the acquire is not cancelled")
 		}
-		cmd := sentCommand(t, then, Target{})
+		cmd := sentCommand(t, j, Target{})
 		if c := cmd.GetCancel(); cmd.Request == nil || c.Attempt.SendCount != 1 || c.WasDirect != wasGranted || len(c.OtherLocks) != 1 {
 			t.Errorf("sent %v", cmd)
 		}
-		if then.judge(time.Second, s, Target{}, &leasepb.Result{Grants: []*leasepb.Grant{{}}}, nil) {
+		if j.handleResponse(time.Second, s, newResponse(Target{}, &leasepb.Result{Grants: []*leasepb.Grant{{}}}, nil)) {
 			t.Error("done, although no leader has told the other groups")
 		}
-		isDone := then.judge(time.Second, s, Target{}, &leasepb.Result{Cancelled: !wasGranted}, nil)
+		isDone := j.handleResponse(time.Second, s, newResponse(Target{}, &leasepb.Result{Cancelled: !wasGranted}, nil))
 		if _, err := j.answer(); !isDone || !errors.Is(err, want) {
 			t.Errorf("answered %v, want %v", err, want)
 		}
@@ -132,7 +139,7 @@ func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 
 func sentCommand(t *testing.T, j job, to Target) *leasepb.Command {
 	t.Helper()
-	cmd, err := lease.DecodeCommand(j.question(0, to).Command)
+	cmd, err := lease.DecodeCommand(j.buildRequest(0, to).Command)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,14 +150,14 @@ func sentCommand(t *testing.T, j job, to Target) *leasepb.Command {
 // earlier send or its Cancel may still follow.
 func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 	for failure, want := range map[error]int{consensus.ErrUnreachable: 1, consensus.ErrLinkLost: 0, ErrNamespaceMoving: 0} {
-		core, s, leader := routingCore(nil), &search{requests: routingCore(nil), latest: time.Hour}, Target{Group: 1}
+		core, s, leader := routingCore(nil), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}, Target{Group: 1}
 		j := newCommand(core, withLease(0), 0)
 		first := sentCommand(t, j, leader)
-		j.judge(0, s, leader, nil, failure)
+		j.handleResponse(0, s, newResponse(leader, nil, failure))
 		if again := sentCommand(t, j, leader); again.Request.Id != first.Request.Id || again.Request.SendCount != 2 {
 			t.Errorf("%v: sent %v, and then %v", failure, first, again)
 		}
-		j.judge(0, s, leader, &leasepb.Result{}, nil)
+		j.handleResponse(0, s, newResponse(leader, &leasepb.Result{}, nil))
 		heardBy := func(group consensus.GroupID) []*leasepb.HeardRequest {
 			return sentCommand(t, newCommand(core, withLease(0), 0), Target{Group: group}).Heard
 		}
@@ -165,15 +172,15 @@ func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 func TestR27NoRepeatAfterALongPause(t *testing.T) {
 	id, leader := leaseID(1), consensus.ReplicaStatus{Leader: there, Term: 2}
 	j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}, 0)
-	e := &LeaderRequest{job: j, limit: AnswerTimeout, search: search{requests: j.requests, latest: AnswerTimeout}}
+	e := &LeaderRequest{job: j, search: leaderSearch{requests: j.requests, deadline: AnswerTimeout}}
 	e.Step(0, leader, RequestEvent{})
 	leader.Term++
 	if a := e.Step(lease.KeyRetention, leader, RequestEvent{Answered: true, Err: consensus.ErrLinkLost}); !a.Done || !errors.Is(j.err, api.ErrOutcomeUnknown) {
 		t.Errorf("%+v, %v", a, j.err)
 	}
 	j = newCommand(routingCore(nil), withLease(0), 0)
-	cancel, _ := j.leave(lease.KeyRetention, leaving{err: ErrNoAnswer}, true)
-	if cancel.judge(lease.KeyRetention, &e.search, Target{}, &leasepb.Result{Cancelled: true}, nil); !errors.Is(j.err, api.ErrOutcomeUnknown) {
+	j.handleResponse(lease.KeyRetention, &e.search, timedOut)
+	if j.handleResponse(lease.KeyRetention, &e.search, newResponse(Target{}, &leasepb.Result{Cancelled: true}, nil)); !errors.Is(j.err, api.ErrOutcomeUnknown) {
 		t.Errorf("an acquire that the group does not know any more: %v", j.err)
 	}
 }
@@ -210,8 +217,9 @@ func TestGrantsAreInTheOrderAskedFor(t *testing.T) {
 // R27: no group remembers a direct acquire. If the leader of the home group sent it twice, the first
 // send could be granted after the release of the second.
 func TestR27DirectAcquireIsNotSentTwice(t *testing.T) {
-	m, s := &Message{Command: withLease(0)}, &search{requests: routingCore(nil), latest: time.Hour}
-	if m.judge(0, s, Target{}, nil, consensus.ErrUnreachable) || !m.judge(0, s, Target{}, nil, consensus.ErrLinkLost) {
+	m, s := &Message{Command: withLease(0)}, &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+	if m.handleResponse(0, s, newResponse(Target{}, nil, consensus.ErrUnreachable)) ||
+		!m.handleResponse(0, s, newResponse(Target{}, nil, consensus.ErrLinkLost)) {
 		t.Error("it must be sent again only if it was certainly not applied")
 	}
 }

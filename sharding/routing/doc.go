@@ -4,8 +4,10 @@
 //     a namespace. A TopologyCache has the newest one.
 //   - Requests makes a LeaderRequest for each request of a client, or of a group to another one.
 //   - A LeaderRequest is a plain value without a goroutine, connection or clock. It finds the leader,
-//     asks it, interprets the answer, and decides whether to ask again. It follows a namespace that
-//     moves. Its RequestRunner passes on events, and does what the request says.
+//     and follows a namespace that moves. Its RequestRunner passes on events, and does what the
+//     request says.
+//   - One table, in retry_table.go, decides what follows each response: a retry, the result, "not
+//     done" or "unknown".
 //   - A Call carries one question to a replica, on this node or another. A leader that does not know
 //     the answer yet returns a PendingAnswer.
 //

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -25,9 +26,8 @@ func NewKeepaliveResults(ids []lease.ID) []lease.KeepaliveResult {
 type KeepaliveBatch struct {
 	group   consensus.GroupID
 	results []*lease.KeepaliveResult // of the leases without an answer
-	// outcomeUnknown: a leader that did not answer may have renewed the leases.
-	outcomeUnknown bool
-	askedAt        time.Duration // when the last query was sent
+	state   state                    // 0 before the first response
+	askedAt time.Duration            // when the last query was sent
 
 	// OnResults, if set, receives each result once, when it is final. roundTrip is the duration of the query that
 	// returned the results, or 0 if the batch has failed. It is called on any goroutine, and must not block.
@@ -64,8 +64,8 @@ func (b *KeepaliveBatch) Leases() []lease.ID {
 	return ids
 }
 
-// question implements job.
-func (b *KeepaliveBatch) question(now time.Duration, _ Target) Question {
+// buildRequest implements job.
+func (b *KeepaliveBatch) buildRequest(now time.Duration, _ Target) Question {
 	b.askedAt = now
 	ids := make([]byte, 0, len(b.results)*len(lease.ID{}))
 	for _, r := range b.results {
@@ -74,28 +74,20 @@ func (b *KeepaliveBatch) question(now time.Duration, _ Target) Question {
 	return Question{Query: &shardpb.KeepaliveQuery{Leases: ids}}
 }
 
-// judge implements job. It asks until every lease of the batch has a result; renewing a
-// lease twice does no harm.
-func (b *KeepaliveBatch) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
-	if err == nil {
-		if err = b.takeAnswer(answer, now-b.askedAt); err == nil {
-			return true
-		}
+// handleResponse implements job. It retries until every lease of the batch has a result.
+func (b *KeepaliveBatch) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	if r.kind == result {
+		r = newResponse(r.from, nil, b.takeAnswer(r.message, now-b.askedAt))
 	}
-	if IsOverloaded(err) {
-		b.FailRemaining(unknownOrError(b.outcomeUnknown, ErrOverloaded))
+	b.state = cmp.Or(b.state, updating)
+	if err := r.errorFor(b.state.advance(now, s, r)); err != nil {
+		b.FailRemaining(err)
+	}
+	if b.state == finished {
 		return true
 	}
-	b.outcomeUnknown = b.outcomeUnknown || maybeDone(err)
-	s.failed(now, t, err)
 	s.hash = b.Hash() // follow the first of the remaining leases
 	return false
-}
-
-// leave implements job.
-func (b *KeepaliveBatch) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
-	b.FailRemaining(unknownOrError(b.outcomeUnknown || open, why.err))
-	return nil, 0
 }
 
 // FailRemaining sets the error of all leases that have no result yet.

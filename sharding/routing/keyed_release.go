@@ -4,8 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -51,25 +49,29 @@ func (j *keyedRelease) newStep(kind leasepb.ReleaseStep) *leasepb.Release {
 	}
 }
 
-// question implements job.
-func (j *keyedRelease) question(now time.Duration, t Target) Question {
+// buildRequest implements job.
+func (j *keyedRelease) buildRequest(now time.Duration, t Target) Question {
 	if j.withoutSteps != nil {
-		return j.withoutSteps.question(now, t)
+		return j.withoutSteps.buildRequest(now, t)
 	}
 	if j.current == nil {
 		j.current = newCommand(j.requests, &leasepb.Command{
 			AtUnixMs: j.cmd.AtUnixMs, Format: lease.ReleaseStepsFormat, Key: j.cmd.Key, Op: &leasepb.Command_Release{Release: j.step},
 		}, now)
 	}
-	return j.current.question(now, t)
+	return j.current.buildRequest(now, t)
 }
 
-// judge implements job.
-func (j *keyedRelease) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
+// handleResponse implements job.
+func (j *keyedRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
 	if j.withoutSteps != nil {
-		return j.withoutSteps.judge(now, s, t, answer, err)
+		return j.withoutSteps.handleResponse(now, s, resp)
 	}
-	if !j.current.judge(now, s, t, answer, err) {
+	if j.current == nil { // it was abandoned between two steps
+		j.err = unknownOrError(j.hasEffect(), resp.err)
+		return true
+	}
+	if !j.current.handleResponse(now, s, resp) {
 		return false
 	}
 	r, err := j.current.answer()
@@ -138,18 +140,4 @@ func (j *keyedRelease) mergedResult() (*leasepb.Result, error) {
 		return nil, j.err
 	}
 	return j.result, nil
-}
-
-// leave implements job.
-func (j *keyedRelease) leave(now time.Duration, why leaving, open bool) (job, time.Duration) {
-	if j.withoutSteps != nil {
-		return j.withoutSteps.leave(now, why, open)
-	}
-	j.err = why.err
-	if j.current != nil {
-		j.current.leave(now, why, open)
-		j.err = j.current.err
-	}
-	j.err = unknownOrError(j.hasEffect(), j.err)
-	return nil, 0
 }

@@ -16,30 +16,20 @@ import (
 //
 // A LeaderRequest is used by one goroutine at a time.
 type LeaderRequest struct {
-	search search
-	job    job
-	limit  time.Duration // for the answer
-	waits  bool          // it ends when this node stops
-	asking bool          // target was asked and has not answered
-	target Target
-	// firstHash is the hash with which the search began, and to which it returns to clean up.
-	firstHash uint64
-	// left: the answer is no longer needed, or the time is over. The job only cleans up.
-	left bool
+	search     leaderSearch
+	job        job
+	waits      bool // it ends when this node stops
+	isCallOpen bool // target has the request and has not responded
+	target     Target
 }
 
 // job is the content of a LeaderRequest.
 type job interface {
-	// question returns the command or query for a target. It is called before every
-	// attempt.
-	question(now time.Duration, t Target) Question
-	// judge takes an answer and tells whether the job is done. If not, it has passed the
-	// reason to the search.
-	judge(now time.Duration, s *search, t Target, answer proto.Message, err error) (done bool)
-	// leave is called when there will be no answer, with the reason. open tells that a replica
-	// was asked and may still carry out the question. leave returns a job that cleans up
-	// before the request ends, and its time limit, or nil.
-	leave(now time.Duration, why leaving, open bool) (then job, until time.Duration)
+	// buildRequest returns the command or query for a target. It is called before every send.
+	buildRequest(now time.Duration, t Target) Question
+	// handleResponse classifies a response, carries out the action of retryTable, and reports whether the job is done.
+	// After an abandonment, it must either be done or have called beginFinalStep.
+	handleResponse(now time.Duration, s *leaderSearch, r response) (done bool)
 }
 
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
@@ -79,7 +69,9 @@ func (e *LeaderRequest) Group() consensus.GroupID { return e.search.group }
 func (e *LeaderRequest) WaitForLeader(until time.Duration) { e.search.patience = until }
 
 // Question returns the question for the target that Step has chosen.
-func (e *LeaderRequest) Question(now time.Duration) Question { return e.job.question(now, e.target) }
+func (e *LeaderRequest) Question(now time.Duration) Question {
+	return e.job.buildRequest(now, e.target)
+}
 
 // Waits tells whether the request can wait for long, so that it ends when this node stops.
 func (e *LeaderRequest) Waits() bool { return e.waits }
@@ -88,54 +80,48 @@ func (e *LeaderRequest) Waits() bool { return e.waits }
 func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev RequestEvent) RequestAction {
 	group := e.search.group
 	switch {
-	case ev.Answered && e.asking:
-		e.asking = false
-		if e.job.judge(now, &e.search, e.target, ev.Answer, ev.Err) {
+	case ev.Answered && e.isCallOpen:
+		e.isCallOpen = false
+		if e.job.handleResponse(now, &e.search, newResponse(e.target, ev.Answer, ev.Err)) {
 			return RequestAction{Done: true}
 		}
-		if e.search.group != group {
-			return RequestAction{Moved: true}
-		}
-	case ev.Gone != nil && !e.left:
-		return e.leave(now, st, leaving{err: ev.Gone, gone: true})
-	case ev.Stopping && e.waits && !e.left:
-		return e.leave(now, st, leaving{err: ErrStopping})
+	case ev.Gone != nil && !e.search.isFinalStep:
+		return e.abandon(now, st, response{err: ev.Gone, hasClientLeft: true})
+	case ev.Stopping && e.waits && !e.search.isFinalStep:
+		return e.abandon(now, st, response{err: ErrStopping})
 	}
-	if !e.asking && e.search.reroute() {
+	if e.isCallOpen {
+		if now < e.search.deadline {
+			return RequestAction{Until: e.search.deadline}
+		}
+		return e.abandon(now, st, response{err: ErrNoAnswer})
+	}
+	e.search.reroute()
+	if e.search.group != group {
 		return RequestAction{Moved: true}
 	}
-	if e.asking {
-		if now < e.limit {
-			return RequestAction{Until: e.limit}
-		}
-		return e.leave(now, st, leaving{err: ErrNoAnswer})
-	}
-	t, again, err := e.search.next(now, st)
+	t, again, err := e.search.nextTarget(now, st)
 	switch {
 	case err != nil:
-		return e.leave(now, st, leaving{err: err})
-	case now > e.limit+maxRepeatDelay:
-		return e.leave(now, st, leaving{err: ErrNoAnswer})
+		return e.abandon(now, st, response{err: err})
+	case now > e.search.deadline+maxRepeatDelay:
+		return e.abandon(now, st, response{err: ErrNoAnswer})
 	case t.Node == 0:
 		return RequestAction{Seek: true, Until: again}
 	}
-	e.asking, e.target = true, t
-	return RequestAction{Ask: true, Until: e.limit}
+	e.isCallOpen, e.target = true, t
+	return RequestAction{Ask: true, Until: e.search.deadline}
 }
 
-// leave ends the request, or gives it a job that cleans up first.
-func (e *LeaderRequest) leave(now time.Duration, st consensus.ReplicaStatus, why leaving) RequestAction {
-	then, until := e.job.leave(now, why, e.asking)
-	if then == nil {
+// abandon ends the request without a response, unless its job has a final step.
+func (e *LeaderRequest) abandon(now time.Duration, st consensus.ReplicaStatus, r response) RequestAction {
+	r.kind = abandoned
+	if e.isCallOpen {
+		r.kind = interrupted
+	}
+	e.isCallOpen = false
+	if e.job.handleResponse(now, &e.search, r) {
 		return RequestAction{Done: true}
 	}
-	e.job, e.left, e.asking, e.limit = then, true, false, until
-	e.search = search{group: e.search.group, requests: e.search.requests, follows: e.search.follows, hash: e.firstHash, patience: until, latest: until}
 	return e.Step(now, st, RequestEvent{})
-}
-
-// leaving says why a request ends without an answer.
-type leaving struct {
-	err  error
-	gone bool // the client has gone
 }

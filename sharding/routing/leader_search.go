@@ -6,7 +6,6 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
-	"lockd/lease"
 )
 
 const (
@@ -26,56 +25,56 @@ type Target struct {
 	Local bool // it is this node's replica
 }
 
-// search finds the leader of a group for one request, as often as the request fails. It is
+// leaderSearch finds the leader of a group for one request, as often as the request fails. It is
 // a plain value: the time and this node's status of the group are arguments.
-type search struct {
+type leaderSearch struct {
 	requests *Requests
 	group    consensus.GroupID
-	// follows: the request is for the group that has the hash, also after a move.
-	follows bool
-	hash    uint64
+	// followsHash is set if the request is for the group that has the hash, also after a move.
+	followsHash bool
+	hash        uint64
 	// patience is until when to look for a leader, if that is later than LeaderTimeout allows.
-	// latest is the time at which the search ends in any case.
-	patience, latest time.Duration
+	patience time.Duration
+	// deadline is when the request is abandoned in any case.
+	deadline time.Duration
+	// isFinalStep is set once the request has been abandoned, and only cleans up. From then on, it continues if its
+	// client leaves or its node stops.
+	isFinalStep bool
 
-	searching bool          // a failure occurred since the last answer
-	since     time.Duration // when the present search began
-	pause     time.Duration // when the refused target may be asked again; 0: not set
-	refused   Target        // that failed last
-	guessed   int           // wrong guesses since the last pause
-	hint      Target        // a newer leader, named by a refusal
-	stopped   bool          // this node's replica is stopped
-	endErr    error         // if set, the job does not want to ask again
+	isSearching  bool          // a send has failed since the last response of a leader
+	since        time.Duration // when the current search began
+	retryAt      time.Duration // when the failed target may be tried again; 0: not set
+	failed       Target        // of the last failure
+	wrongGuesses int           // since the last pause
+	hint         Target        // a newer leader, named by a refusal
+	isStopped    bool          // this node's replica is stopped
 }
 
-// next returns the leader as this node knows it. If it knows none, or the leader has just
-// refused, next returns the time at which to look again, or an error when the time for the
+// nextTarget returns the leader as this node knows it. If it knows none, or the leader has just
+// refused, nextTarget returns the time at which to look again, or an error when the time for the
 // search is over.
-func (s *search) next(now time.Duration, st consensus.ReplicaStatus) (t Target, again time.Duration, err error) {
-	if s.endErr != nil {
-		return Target{}, 0, s.endErr
+func (s *leaderSearch) nextTarget(now time.Duration, st consensus.ReplicaStatus) (Target, time.Duration, error) {
+	if s.retryAt != 0 && now >= s.retryAt {
+		s.failed, s.retryAt, s.wrongGuesses = Target{}, 0, 0 // the replica may accept the request now
 	}
-	if s.pause != 0 && now >= s.pause {
-		s.refused, s.pause, s.guessed = Target{}, 0, 0 // the replica may accept the request now
-	}
-	if t := s.known(st); t.Node != 0 && t != s.refused && (t.Term != GuessTerm || s.guessed < maxGuesses) {
-		s.pause = 0
+	if t := s.knownLeader(st); t.Node != 0 && t != s.failed && (t.Term != GuessTerm || s.wrongGuesses < maxGuesses) {
+		s.retryAt = 0
 		return t, 0, nil
 	}
-	if s.stopped {
+	if s.isStopped {
 		return Target{}, 0, ErrStopping
 	}
-	if s.pause == 0 {
-		s.pause = now + RetryPause
+	if s.retryAt == 0 {
+		s.retryAt = now + RetryPause
 	}
 	limit := s.limit(now)
 	if now >= limit {
 		return Target{}, 0, &api.UnavailableError{RetryAfter: time.Second, Reason: "no leader answers"}
 	}
-	return Target{}, min(s.pause, limit), nil
+	return Target{}, min(s.retryAt, limit), nil
 }
 
-func (s *search) known(st consensus.ReplicaStatus) Target {
+func (s *leaderSearch) knownLeader(st consensus.ReplicaStatus) Target {
 	t := Target{Group: s.group, Node: st.Leader, Term: st.Term}
 	switch {
 	case st.IsLeading:
@@ -89,34 +88,33 @@ func (s *search) known(st consensus.ReplicaStatus) Target {
 	return t
 }
 
-func (s *search) limit(now time.Duration) time.Duration {
+func (s *leaderSearch) limit(now time.Duration) time.Duration {
 	s.begin(now)
 	// Even a request with a long wait fails soon at a node that is cut off, so that its client can try another one.
 	timeout := min(s.requests.ScaleTimeout(LeaderTimeout), AnswerTimeout)
-	return min(max(s.since+timeout, s.patience), s.latest)
+	return min(max(s.since+timeout, s.patience), s.deadline)
 }
 
-func (s *search) begin(now time.Duration) {
-	if !s.searching {
-		s.searching, s.since = true, now
+func (s *leaderSearch) begin(now time.Duration) {
+	if !s.isSearching {
+		s.isSearching, s.since = true, now
 	}
 }
 
-// failed records that a target did not answer the request.
-func (s *search) failed(now time.Duration, t Target, err error) {
+// noteFailure records that a target did not serve the request.
+func (s *leaderSearch) noteFailure(now time.Duration, t Target, err error) {
 	s.begin(now)
-	if s.refused = t; t.Term == GuessTerm {
-		s.guessed++
+	s.failed = t
+	if t.Term == GuessTerm {
+		s.wrongGuesses++
 	}
 	if t == s.hint {
 		s.hint = Target{} // the hint is outdated
 	}
-	if errors.Is(err, lease.ErrWrongGroup) {
-		s.patience = s.latest // the namespace moves, which takes longer than an election
-	}
-	s.stopped = t.Local && errors.Is(err, consensus.ErrStopped)
-	if notLeader, ok := errors.AsType[*consensus.NotLeaderError](err); ok && notLeader.Leader != 0 && notLeader.Leader != s.requests.Self {
-		if h := (Target{Group: s.group, Node: notLeader.Leader, Term: notLeader.Term}); h.Term > s.hint.Term && h != t {
+	s.isStopped = t.Local && errors.Is(err, consensus.ErrStopped)
+	refusal, ok := errors.AsType[*consensus.NotLeaderError](err)
+	if ok && refusal.Leader != 0 && refusal.Leader != s.requests.Self {
+		if h := (Target{Group: s.group, Node: refusal.Leader, Term: refusal.Term}); h.Term > s.hint.Term && h != t {
 			s.hint = h
 			s.requests.remoteLeaders.noteLeader(h)
 			return
@@ -127,26 +125,37 @@ func (s *search) failed(now time.Duration, t Target, err error) {
 	}
 }
 
+// noteResponse records that a leader has responded. The next search gets its full time.
+func (s *leaderSearch) noteResponse() {
+	s.isSearching, s.failed, s.wrongGuesses = false, Target{}, 0
+}
+
+// restart forgets all failures, and continues with a group.
+func (s *leaderSearch) restart(group consensus.GroupID) {
+	*s = leaderSearch{
+		requests: s.requests, group: group, followsHash: s.followsHash, hash: s.hash,
+		patience: s.patience, deadline: s.deadline, isFinalStep: s.isFinalStep,
+	}
+}
+
 // moveTo continues with the group that has another hash.
-func (s *search) moveTo(hash uint64) {
-	*s = search{group: s.group, requests: s.requests, follows: true, hash: hash, latest: s.latest}
-	s.reroute()
+func (s *leaderSearch) moveTo(hash uint64) {
+	s.followsHash, s.hash, s.patience = true, hash, 0
+	s.restart(s.requests.Topology().Ring.GroupForHash(hash))
+}
+
+// beginFinalStep gives an abandoned request more time, in which it looks for the leader that has a hash.
+func (s *leaderSearch) beginFinalStep(hash uint64, deadline time.Duration) {
+	s.hash, s.patience, s.deadline, s.isFinalStep = hash, deadline, deadline, true
+	s.restart(s.group)
 }
 
 // reroute continues with another group if the hash has moved there.
-func (s *search) reroute() bool {
-	if !s.follows {
-		return false
+func (s *leaderSearch) reroute() {
+	if !s.followsHash {
+		return
 	}
-	group := s.requests.Topology().Ring.GroupForHash(s.hash)
-	if group == s.group {
-		return false
+	if group := s.requests.Topology().Ring.GroupForHash(s.hash); group != s.group {
+		s.restart(group)
 	}
-	*s = search{group: group, requests: s.requests, follows: true, hash: s.hash, latest: s.latest, patience: s.patience}
-	return true
-}
-
-// answered records that a leader has answered. The next search gets its full time.
-func (s *search) answered() {
-	s.searching, s.refused, s.guessed = false, Target{}, 0
 }

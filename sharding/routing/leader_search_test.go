@@ -13,10 +13,10 @@ func TestStaleLeaderHintIsReplaced(t *testing.T) {
 	core := NewRequests(Config{Self: 4, Now: func() time.Duration { return 0 }})
 	core.AdoptedTopology.Publish(&Topology{DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{1, 2, 3}}}})
 	r := RemoteGroup{requests: core, id: 1}
-	s := search{requests: core, group: 1, latest: time.Minute, patience: time.Minute}
+	s := leaderSearch{requests: core, group: 1, deadline: time.Minute, patience: time.Minute}
 	asked := map[consensus.NodeID]int{}
 	for now := time.Duration(0); now < 30*time.Second; now += 5 * time.Millisecond {
-		tg, _, err := s.next(now, r.Status())
+		tg, _, err := s.nextTarget(now, r.Status())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -25,17 +25,17 @@ func TestStaleLeaderHintIsReplaced(t *testing.T) {
 		}
 		asked[tg.Node]++
 		if tg.Node == 2 { // died, and is silent
-			s.failed(now, tg, consensus.ErrUnreachable)
+			s.noteFailure(now, tg, consensus.ErrUnreachable)
 			continue
 		}
 		if now > 5*time.Second && tg.Node == 3 {
 			return
 		}
 		if now <= 5*time.Second { // 2 leads, as 1 and 3 think
-			s.failed(now, tg, &consensus.NotLeaderError{Leader: 2, Term: 7})
+			s.noteFailure(now, tg, &consensus.NotLeaderError{Leader: 2, Term: 7})
 			continue
 		}
-		s.failed(now, tg, &consensus.NotLeaderError{Leader: 3, Term: 8})
+		s.noteFailure(now, tg, &consensus.NotLeaderError{Leader: 3, Term: 8})
 	}
 	t.Errorf("30 s later the request has not reached the leader, node 3: asked %v", asked)
 }
@@ -46,11 +46,11 @@ func TestWrongLeaderGuessesAreFollowedByAPause(t *testing.T) {
 	core := NewRequests(Config{Self: 4, Now: func() time.Duration { return 0 }})
 	core.AdoptedTopology.Publish(&Topology{DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{1, 2, 3}}}})
 	r := RemoteGroup{requests: core, id: 1}
-	s := search{requests: core, group: 1, latest: time.Minute}
+	s := leaderSearch{requests: core, group: 1, deadline: time.Minute}
 	guesses := map[consensus.NodeID]int{}
 	for now := time.Duration(0); now < 2*RetryPause; now += RetryPause {
 		for range 100 {
-			target, again, err := s.next(now, r.Status())
+			target, again, err := s.nextTarget(now, r.Status())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -61,7 +61,7 @@ func TestWrongLeaderGuessesAreFollowedByAPause(t *testing.T) {
 				break
 			}
 			guesses[target.Node]++
-			s.failed(now, target, consensus.ErrUnreachable)
+			s.noteFailure(now, target, consensus.ErrUnreachable)
 		}
 	}
 	if len(guesses) != 3 || guesses[1]+guesses[2]+guesses[3] != 2*maxGuesses {

@@ -28,8 +28,8 @@ type Message struct {
 	MaybeDone bool
 }
 
-// question implements job.
-func (m *Message) question(time.Duration, Target) Question {
+// buildRequest implements job.
+func (m *Message) buildRequest(time.Duration, Target) Question {
 	if m.Command == nil {
 		return Question{Query: m.Query}
 	}
@@ -40,22 +40,22 @@ func (m *Message) question(time.Duration, Target) Question {
 	return Question{Command: shardpb.MustMarshal(m.Command)}
 }
 
-// judge implements job.
-func (m *Message) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
-	if r, ok := answer.(*leasepb.Result); err == nil && ok && r.Code == leasepb.Code_WRONG_GROUP {
-		err = lease.ErrWrongGroup
+// handleResponse implements job.
+func (m *Message) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	st := delivering
+	if m.Command.GetAcquire() != nil {
+		st = deliveringOnce
 	}
-	if err == nil {
-		m.answer, m.err = answer, nil
-		return true
+	switch r.kind {
+	case lost, movedInQueue, rejected, interrupted:
+		m.MaybeDone = true
 	}
-	if isSettled(err) {
-		s.answered()
-		return false
+	a := st.advance(now, s, r)
+	if a == complete {
+		m.answer = r.message
 	}
-	m.err, m.MaybeDone = err, m.MaybeDone || maybeDone(err)
-	s.failed(now, t, err)
-	return m.MaybeDone && m.Command.GetAcquire() != nil
+	m.err = r.errorFor(a)
+	return st == finished
 }
 
 // MessageAnswer returns the answer to a Message that has ended, or nil and an error. dispatchErr is
@@ -66,12 +66,6 @@ func MessageAnswer[T proto.Message](m *Message, dispatchErr error) (T, error) {
 		return answer, cmp.Or(dispatchErr, m.err, ErrUnexpectedAnswer)
 	}
 	return answer, nil
-}
-
-// leave implements job.
-func (m *Message) leave(_ time.Duration, why leaving, open bool) (job, time.Duration) {
-	m.err, m.MaybeDone = why.err, m.MaybeDone || open
-	return nil, 0
 }
 
 // RefusalError returns the error of a command that the system group has refused.

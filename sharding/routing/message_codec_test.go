@@ -50,7 +50,7 @@ func TestAnswersSurviveEncoding(t *testing.T) {
 func TestKeepalivesSurviveEncoding(t *testing.T) {
 	results := NewKeepaliveResults([]lease.ID{leaseID(1), leaseID(2)})
 	b := &KeepaliveBatch{results: []*lease.KeepaliveResult{&results[0], &results[1]}}
-	q := b.question(0, Target{})
+	q := b.buildRequest(0, Target{})
 	raw, err := q.Encode(4, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -87,12 +87,12 @@ func (j *multiGroupRelease) hashOfRelease(p *leasepb.Release) uint64 {
 	return lease.HashNamespace(p.Namespace)
 }
 
-// question implements job.
-func (j *multiGroupRelease) question(now time.Duration, t Target) Question {
+// buildRequest implements job.
+func (j *multiGroupRelease) buildRequest(now time.Duration, t Target) Question {
 	if j.currentRequest == nil {
 		j.currentRequest = j.requestForRelease(now, j.pendingReleases[0])
 	}
-	return j.currentRequest.question(now, t)
+	return j.currentRequest.buildRequest(now, t)
 }
 
 func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.Release) job {
@@ -124,9 +124,13 @@ func (j *multiGroupRelease) currentResult() (*leasepb.Result, error) {
 	return &leasepb.Result{Code: leasepb.Code_NOT_HOLDER}, err
 }
 
-// judge implements job.
-func (j *multiGroupRelease) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
-	if !j.currentRequest.judge(now, s, t, answer, err) {
+// handleResponse implements job.
+func (j *multiGroupRelease) handleResponse(now time.Duration, s *leaderSearch, resp response) bool {
+	if j.currentRequest == nil { // it was abandoned between two parts
+		j.err = unknownOrError(j.anyReleased, resp.err)
+		return true
+	}
+	if !j.currentRequest.handleResponse(now, s, resp) {
 		return false
 	}
 	part := j.pendingReleases[0]
@@ -252,15 +256,4 @@ func (j *multiGroupRelease) mergedResult() (*leasepb.Result, error) {
 		return nil, j.err
 	}
 	return j.result, nil
-}
-
-// leave implements job.
-func (j *multiGroupRelease) leave(now time.Duration, why leaving, open bool) (job, time.Duration) {
-	j.err = why.err
-	if j.currentRequest != nil {
-		j.currentRequest.leave(now, why, open)
-		_, j.err = j.currentResult()
-	}
-	j.err = unknownOrError(j.anyReleased, j.err)
-	return nil, 0
 }

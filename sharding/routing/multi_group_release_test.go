@@ -79,7 +79,7 @@ func (r *releaseRig) step(ev RequestEvent) {
 		ev = RequestEvent{}
 	}
 	if r.action.Ask {
-		q := r.request.job.question(r.now, r.request.target)
+		q := r.request.job.buildRequest(r.now, r.request.target)
 		if r.asked = nil; q.Query != nil {
 			return
 		}

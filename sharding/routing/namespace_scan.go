@@ -28,23 +28,23 @@ type NamespaceScan struct {
 // rangedAnswer is an answer that names the ranges of hashes to which it applies.
 type rangedAnswer interface{ GetRanges() []*leasepb.HashRange }
 
-func (j *NamespaceScan) judge(now time.Duration, s *search, t Target, answer proto.Message, err error) bool {
-	if err == nil {
-		answer, ok := answer.(rangedAnswer)
-		if !ok {
-			j.Err = ErrUnexpectedAnswer
-			return true
-		}
-		if j.addAnswer(answer); len(j.uncovered) == 0 {
-			return true
-		}
-		if next := j.uncovered[0].First; next != s.hash {
-			s.moveTo(next)
-			return false
-		}
-		err = lease.ErrWrongGroup
+func (j *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
+	if r.kind != result {
+		return j.QueryRequest.handleResponse(now, s, r)
 	}
-	return j.QueryRequest.judge(now, s, t, nil, err)
+	answer, ok := r.message.(rangedAnswer)
+	if !ok {
+		return j.QueryRequest.handleResponse(now, s, r.as(unexpected, ErrUnexpectedAnswer))
+	}
+	j.addAnswer(answer)
+	switch {
+	case len(j.uncovered) == 0:
+		return true
+	case j.uncovered[0].First == s.hash:
+		return j.QueryRequest.handleResponse(now, s, r.as(wrongGroup, lease.ErrWrongGroup))
+	}
+	s.moveTo(j.uncovered[0].First)
+	return false
 }
 
 func (j *NamespaceScan) addAnswer(answer rangedAnswer) {

@@ -115,15 +115,14 @@ func (s *clientSession) takeHeard(group consensus.GroupID) []*leasepb.HeardReque
 
 // NewLeaderRequest makes a request to the leader of a group.
 func (c *Requests) NewLeaderRequest(group consensus.GroupID, j job) *LeaderRequest {
-	limit := c.Now() + AnswerTimeout
-	return &LeaderRequest{search: search{requests: c, group: group, latest: limit}, job: j, limit: limit}
+	return &LeaderRequest{search: leaderSearch{requests: c, group: group, deadline: c.Now() + AnswerTimeout}, job: j}
 }
 
 // NewRequestByHash makes a request to the leader of the group that has a hash. The
 // request follows when the hash moves.
 func (c *Requests) NewRequestByHash(hash uint64, j job) *LeaderRequest {
 	e := c.NewLeaderRequest(c.Topology().Ring.GroupForHash(hash), j)
-	e.search.follows, e.search.hash, e.firstHash = true, hash, hash
+	e.search.followsHash, e.search.hash = true, hash
 	return e
 }
 
@@ -151,10 +150,11 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)
-	j.isDirect = j.canBeDirect(t)
+	if j.canBeDirect(t) {
+		j.state = sendingDirect
+	}
 	e = c.NewRequestByHash(home, j)
-	e.limit = j.waitEnd + AnswerTimeout
-	e.search.latest = e.limit
+	e.search.deadline = j.waitEnd + AnswerTimeout
 	e.waits = j.waitEnd > began
 	return e, j.answer, nil
 }
@@ -192,8 +192,7 @@ func (c *Requests) NewLockRead(read api.LockRead) (e *LeaderRequest, answer func
 // Send runs a leader request of one of this node's groups, and calls heard on the goroutine of that
 // group when it has ended, unless the node stops.
 func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Duration, heard func(now time.Duration, err error)) (cancel func()) {
-	e.limit = c.Now() + within
-	e.search.latest = e.limit
+	e.search.deadline = c.Now() + within
 	return c.Dispatch(e, func(err error) {
 		if g := c.LocalReplica(from); g != nil {
 			g.PostTask(func(now time.Duration) { heard(now, err) })

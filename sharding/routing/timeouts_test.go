@@ -14,7 +14,7 @@ func TestLeaderSearchFollowsTheElectionTimeout(t *testing.T) {
 		time.Second:            2 * LeaderTimeout,
 		time.Minute:            AnswerTimeout,
 	} {
-		s := search{requests: NewRequests(Config{ElectionTimeout: election}), latest: time.Hour}
+		s := leaderSearch{requests: NewRequests(Config{ElectionTimeout: election}), deadline: time.Hour}
 		if got := s.limit(0); got != want {
 			t.Errorf("election timeout %v: the search ends after %v, want %v", election, got, want)
 		}

@@ -1,0 +1,133 @@
+package routing
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"lockd/api"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// errParted is returned for a request for several locks of one group that are moving to different groups.
+var errParted = &api.UnavailableError{
+	RetryAfter: 100 * time.Millisecond, Reason: "some of the namespaces move to another group",
+}
+
+// classify refines the kind of a response by its content and by the time, and keeps what the command needs of it.
+func (j *command) classify(now time.Duration, r response) response {
+	switch {
+	case j.state == verifying && r.kind == result:
+		return j.classifyHeldLocks(r)
+	case j.state == cancelling && r.kind == result:
+		return j.classifyCancel(now, r)
+	case j.state == verifying || j.state == cancelling:
+		return r
+	case r.kind == result:
+		return j.classifyResult(now, r)
+	case r.kind == unblocked:
+		return j.classifyUnblocked(now, r)
+	}
+	return r
+}
+
+// classifyResult classifies the result of the command itself.
+func (j *command) classifyResult(now time.Duration, r response) response {
+	applied, ok := r.message.(*leasepb.Result)
+	switch {
+	case !ok:
+		return r.as(unexpected, ErrUnexpectedAnswer)
+	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
+		return r.as(needsTransaction, nil)
+	case applied.Code == leasepb.Code_SPANS_GROUPS:
+		return r.as(spansGroups, errParted)
+	case applied.Code == leasepb.Code_RESERVED && WaitsForTransaction(j.cmd):
+		// The transaction has ended or is still pending, or the entry was applied after its leader had lost the
+		// leadership.
+		if len(applied.BlockingLocks) == 0 || now < j.waitEnd+LeaderTimeout {
+			return j.classifyUnblocked(now, r)
+		}
+		applied = &leasepb.Result{
+			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks,
+			Detail: "a request for several locks has reserved it; try again later, or ask with a longer wait",
+		}
+	}
+	j.result = applied
+	if j.mayHideAnEffect(applied) {
+		return r.as(ambiguous, nil)
+	}
+	if applied.Replayed {
+		// A namespace that has moved to the home group is queried once more than necessary.
+		home := lease.IDFromBytes(applied.Lease).HomeHash()
+		isAtHome := func(g *leasepb.Grant) bool { return lease.HashNamespace(g.Namespace) == home }
+		j.unverifiedGrants = slices.DeleteFunc(slices.Clone(applied.Grants), isAtHome)
+	}
+	if len(j.unverifiedGrants) > 0 {
+		return r.as(replayed, nil)
+	}
+	return r
+}
+
+// classifyUnblocked limits the time for which one transaction after another can delay a command.
+func (j *command) classifyUnblocked(now time.Duration, r response) response {
+	j.blockedSince = cmp.Or(j.blockedSince, now)
+	if now >= max(j.blockedSince, j.waitEnd)+LeaderTimeout {
+		return r.as(blocked, ErrReserved)
+	}
+	return r.as(unblocked, ErrSettled)
+}
+
+// mayHideAnEffect reports whether a refusal is also what the group says after an earlier send has taken effect. A
+// client with a key is told that its grant has ended; other clients have never learned of it.
+func (j *command) mayHideAnEffect(r *leasepb.Result) bool {
+	switch {
+	case r.Code == leasepb.Code_OK || j.hasClientKey:
+		return false
+	case j.state == directInDoubt: // only the group of the locks knows that others have them
+		return !slices.ContainsFunc(r.BlockingLocks, func(v *leasepb.LockView) bool { return !v.Reserved })
+	case j.cmd.Key != nil && (j.acquire == nil || j.acquire.OneShot != nil):
+		// A random key does not keep an earlier send from arriving late.
+		return r.Code == leasepb.Code_LEASE_NOT_FOUND || r.Code == leasepb.Code_NOT_HOLDER
+	}
+	return r.Code == leasepb.Code_NOT_HOLDER && j.acquire != nil
+}
+
+// classifyHeldLocks compares the replayed grants in one namespace with the locks that the lease holds there.
+func (j *command) classifyHeldLocks(r response) response {
+	view, ok := r.message.(*leasepb.LeaseView)
+	if !ok {
+		return r.as(unexpected, ErrUnexpectedAnswer)
+	}
+	namespace := j.unverifiedGrants[0].Namespace
+	j.unverifiedGrants = slices.DeleteFunc(j.unverifiedGrants, func(g *leasepb.Grant) bool {
+		isSame := func(held *leasepb.Grant) bool { return held.Lock == g.Lock && held.Token == g.Token }
+		return g.Namespace == namespace && slices.ContainsFunc(view.Locks, isSame)
+	})
+	switch {
+	case len(j.unverifiedGrants) == 0:
+		return r
+	case !slices.ContainsFunc(j.unverifiedGrants, func(g *leasepb.Grant) bool { return g.Namespace == namespace }):
+		return r.as(replayed, nil)
+	case !j.hasClientKey:
+		return r.as(ambiguous, nil)
+	}
+	j.result = &leasepb.Result{
+		Code:   leasepb.Code_NOT_HOLDER,
+		Detail: "what the first request was granted has been released since; use a new idempotency key",
+	}
+	return r
+}
+
+// classifyCancel classifies the result of the Cancel. It counts as a result only if it proves that the acquire was
+// never granted.
+func (j *command) classifyCancel(now time.Duration, r response) response {
+	applied, _ := r.message.(*leasepb.Result)
+	switch {
+	case applied.GetCode() == leasepb.Code_RESERVED || len(applied.GetGrants()) > 0:
+		return r.as(lost, ErrLeaderChanged) // a leader would have continued the Cancel
+	case applied.GetCancelled() && now < j.waitEnd+maxRepeatDelay:
+		return r.as(result, j.cancelCause)
+	}
+	return r.as(ambiguous, nil)
+}

@@ -1,0 +1,215 @@
+package routing
+
+import (
+	"fmt"
+	"time"
+
+	"lockd/lease"
+)
+
+// This file decides what a request does with each response: retry, complete, report "certainly not done" or report
+// "unknown" (R20). Nothing else in the package does. A job only classifies its responses (response.go) and carries out
+// the actions that need its data.
+
+// state is what a request is sending, and what its earlier sends may have done.
+type state uint8
+
+const (
+	// sending: a client's command, of which no send has had an effect.
+	sending state = iota + 1
+	// inDoubt: a client's command that may have been applied, because a response was lost. The group remembers the
+	// outcome under the command's key or number, so a retry is a lookup (R8, R27).
+	inDoubt
+	// sendingDirect: the first send of an acquire, which the home group passes to the group of the locks. No group
+	// remembers its outcome, so every retry is a transaction.
+	sendingDirect
+	// directInDoubt: the retry of a direct acquire whose response was lost.
+	directInDoubt
+	// verifying: a query whether another group still has the grants that the home group has replayed.
+	verifying
+	// cancelling: the Cancel of an acquire that may be queued or granted.
+	cancelling
+	// reading: a query without an effect.
+	reading
+	// updating: a change that may be applied twice, namely a keepalive, a TTL change or a command of the system group.
+	updating
+	// updateInDoubt: such a change after a lost response.
+	updateInDoubt
+	// delivering: a Message between groups. Its sender assumes nothing if it fails.
+	delivering
+	// deliveringOnce: a Message with an acquire. No group remembers it, so a late copy could be granted again.
+	deliveringOnce
+
+	// finished is the final state. It has no rows.
+	finished
+	// unchanged is not a state. As the next state of a row, it keeps the current one.
+	unchanged
+)
+
+// action is what a request does with a response.
+type action uint8
+
+const (
+	// resend sends the next request immediately.
+	resend action = iota + 1
+	// findLeader retries at another replica, or at the same one after a pause.
+	findLeader
+	// failOver is findLeader after the loss of a leader that had accepted the command. The search gets its full time
+	// again, and an acquire searches until the end of its wait, because it may have a place in a queue.
+	failOver
+	// followMove retries until the deadline, because a move takes longer than an election.
+	followMove
+	// verifyGrants continues with the next group whose grants are not verified.
+	verifyGrants
+	// readNow replaces a blocking query with one that returns immediately.
+	readNow
+	// cancelAcquire sends a Cancel. A command that has none fails as with failUnknown.
+	cancelAcquire
+
+	// complete returns the response.
+	complete
+	// acknowledge is complete, and lets the group forget the outcome. That is safe only if no earlier send, and no
+	// Cancel, can still arrive (R27).
+	acknowledge
+	// fail returns the error of the response, which tells the client that the request was refused or not done.
+	fail
+	// failUnknown returns api.ErrOutcomeUnknown.
+	failUnknown
+)
+
+type (
+	in []state
+	on []responseKind
+)
+
+// retryTable has exactly one row for each combination of a state and a kind of response.
+var retryTable = []struct {
+	states    in
+	responses on
+	action    action
+	next      state
+}{
+	// A client's command. Once it is in doubt, only its group can say that it was not done.
+	{in{sending}, on{result, ambiguous}, acknowledge, finished},
+	{in{sending}, on{overloaded, blocked, spansGroups, abandoned}, fail, finished},
+	{in{sending, inDoubt}, on{replayed}, verifyGrants, verifying},
+	{in{sending, inDoubt}, on{unblocked, needsTransaction}, resend, unchanged},
+	{in{sending, inDoubt}, on{notApplied, unsupported}, findLeader, unchanged},
+	{in{sending, inDoubt}, on{wrongGroup}, followMove, unchanged},
+	{in{sending, inDoubt}, on{movedInQueue}, followMove, inDoubt},
+	{in{sending, inDoubt}, on{lost, rejected}, failOver, inDoubt},
+	{in{sending, inDoubt}, on{interrupted}, cancelAcquire, cancelling},
+	{in{sending, inDoubt}, on{unexpected, waitOver}, failUnknown, finished},
+	{in{inDoubt}, on{result}, complete, finished},
+	{in{inDoubt}, on{overloaded}, findLeader, unchanged},
+	{in{inDoubt}, on{blocked, spansGroups}, failUnknown, finished},
+	{in{inDoubt}, on{ambiguous, abandoned}, cancelAcquire, cancelling},
+
+	// A direct acquire.
+	{in{sendingDirect}, on{result, ambiguous}, complete, finished},
+	{in{sendingDirect}, on{overloaded, blocked, spansGroups, abandoned}, fail, finished},
+	{in{sendingDirect}, on{unblocked, needsTransaction}, resend, sending},
+	{in{sendingDirect}, on{notApplied, unsupported}, findLeader, sending},
+	{in{sendingDirect}, on{wrongGroup}, followMove, sending},
+	{in{sendingDirect, directInDoubt}, on{replayed}, verifyGrants, verifying},
+	{in{sendingDirect, directInDoubt}, on{movedInQueue}, followMove, directInDoubt},
+	{in{sendingDirect, directInDoubt}, on{lost, rejected}, failOver, directInDoubt},
+	{in{sendingDirect, directInDoubt}, on{interrupted}, cancelAcquire, cancelling},
+	{in{sendingDirect, directInDoubt}, on{unexpected, waitOver}, failUnknown, finished},
+	{in{directInDoubt}, on{result}, complete, finished},
+	{in{directInDoubt}, on{unblocked, needsTransaction}, resend, unchanged},
+	{in{directInDoubt}, on{notApplied, unsupported, overloaded}, findLeader, unchanged},
+	{in{directInDoubt}, on{wrongGroup}, followMove, unchanged},
+	{in{directInDoubt}, on{blocked, spansGroups}, failUnknown, finished},
+	{in{directInDoubt}, on{ambiguous, abandoned}, cancelAcquire, cancelling},
+
+	// The acquire was granted once, so a failure of the query never means "not done".
+	{in{verifying}, on{result}, complete, finished},
+	{in{verifying}, on{replayed}, verifyGrants, unchanged},
+	{in{verifying}, on{wrongGroup}, followMove, unchanged},
+	{in{verifying}, on{notApplied, unsupported, overloaded, unblocked, blocked}, findLeader, unchanged},
+	{in{verifying}, on{lost, movedInQueue, rejected, unexpected}, findLeader, unchanged},
+	{in{verifying}, on{ambiguous, abandoned, interrupted}, cancelAcquire, cancelling},
+	{in{verifying}, on{needsTransaction, spansGroups, waitOver}, failUnknown, finished},
+
+	// The acquire was not done only if the result of its Cancel says that it was never granted.
+	{in{cancelling}, on{result}, fail, finished},
+	{in{cancelling}, on{ambiguous, unexpected, abandoned, interrupted}, failUnknown, finished},
+	{in{cancelling}, on{unblocked}, resend, unchanged},
+	{in{cancelling}, on{wrongGroup}, followMove, unchanged},
+	{in{cancelling}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
+	{in{cancelling}, on{lost, movedInQueue, rejected}, findLeader, unchanged},
+
+	// Queries, and changes that may be applied twice.
+	{in{reading, updating, updateInDoubt}, on{result}, complete, finished},
+	{in{reading, updating, updateInDoubt}, on{rejected, unsupported}, fail, finished},
+	{in{reading, updating, updateInDoubt}, on{wrongGroup}, followMove, unchanged},
+	{in{reading, updating, updateInDoubt}, on{notApplied, unblocked, blocked}, findLeader, unchanged},
+	{in{reading}, on{lost, movedInQueue}, findLeader, unchanged},
+	{in{reading}, on{overloaded, unexpected, abandoned, interrupted}, fail, finished},
+	{in{reading}, on{waitOver}, readNow, unchanged},
+	{in{updating, updateInDoubt}, on{lost, movedInQueue, unexpected}, findLeader, updateInDoubt},
+	{in{updating, updateInDoubt}, on{interrupted, waitOver}, failUnknown, finished},
+	{in{updating}, on{overloaded, abandoned}, fail, finished},
+	{in{updateInDoubt}, on{overloaded, abandoned}, failUnknown, finished},
+
+	// Messages between groups are retried until their deadline.
+	{in{delivering, deliveringOnce}, on{result}, complete, finished},
+	{in{delivering, deliveringOnce}, on{unexpected, abandoned, interrupted}, fail, finished},
+	{in{delivering, deliveringOnce}, on{unblocked}, resend, unchanged},
+	{in{delivering, deliveringOnce}, on{wrongGroup}, followMove, unchanged},
+	{in{delivering, deliveringOnce}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
+	{in{delivering}, on{lost, movedInQueue, rejected}, findLeader, unchanged},
+	{in{deliveringOnce}, on{lost, movedInQueue, rejected}, failUnknown, finished},
+
+	// No job classifies a response like this in these states.
+	{in{cancelling, delivering, deliveringOnce}, on{waitOver}, failUnknown, finished},
+	{in{cancelling}, on{replayed, needsTransaction, spansGroups}, failUnknown, finished},
+	{
+		in{reading, updating, updateInDoubt, delivering, deliveringOnce},
+		on{ambiguous, replayed, needsTransaction, spansGroups}, failUnknown, finished,
+	},
+}
+
+type transition struct {
+	action action
+	next   state
+}
+
+// transitions is retryTable, indexed by state and kind of response.
+var transitions = func() (index [finished][responseKinds]transition) {
+	for _, row := range retryTable {
+		for _, from := range row.states {
+			next := row.next
+			if next == unchanged {
+				next = from
+			}
+			for _, kind := range row.responses {
+				index[from][kind] = transition{row.action, next}
+			}
+		}
+	}
+	return index
+}()
+
+// advance enters the next state and returns the action for a response. It carries out the part of the action that
+// concerns the search for a leader. The rest is up to the job.
+func (st *state) advance(now time.Duration, s *leaderSearch, r response) action {
+	t := transitions[*st][r.kind]
+	*st = t.next
+	switch t.action {
+	case 0:
+		panic(fmt.Sprintf("routing: the retry table has no row for a response of kind %d", r.kind))
+	case resend:
+		s.noteResponse()
+	case findLeader:
+		s.noteFailure(now, r.from, r.err)
+	case failOver:
+		s.noteResponse()
+		s.noteFailure(now, r.from, r.err)
+	case followMove:
+		s.noteFailure(now, r.from, lease.ErrWrongGroup)
+		s.patience = s.deadline
+	}
+	return t.action
+}
