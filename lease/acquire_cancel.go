@@ -10,13 +10,16 @@ import (
 
 // withdrawAttempt removes one of several attempts from a request, which stays for the
 // others.
-func (s *State) withdrawAttempt(r *queuedRequest, i int) {
+func (s *State) withdrawAttempt(r *queuedRequest, i int, reason string) {
 	gone, left := r.attempts[i], *r
 	left.attempts = slices.Concat(r.attempts[:i], r.attempts[i+1:])
 	s.queuedRequests.Set(&left)
 	s.stopTimer(r.waitTimer(&gone))
 	s.dropKeyUnlessShared(r.lease, left.attempts, gone.keyHash)
-	s.addAttemptResult(AttemptResult{Attempt: gone.attemptID, Lease: r.lease, refusalCode: leasepb.Code_LOCK_HELD, blockingLocks: s.blockingLocks(r)})
+	s.addAttemptResult(AttemptResult{
+		Attempt: gone.attemptID, Lease: r.lease,
+		refusalCode: leasepb.Code_LOCK_HELD, cancelReason: reason, blockingLocks: s.blockingLocks(r),
+	})
 }
 
 // cancel ends a waiting attempt, because its wait is over, or its client or serving
@@ -31,6 +34,9 @@ func (cmd cancel) validate() string {
 		slices.ContainsFunc(cmd.OtherLocks, func(other string) bool { return !isValidLockName(cmd.Lock.Namespace, other) }) {
 		return "malformed cancel"
 	}
+	if cmd.UnclaimedKey != nil && len(cmd.UnclaimedKey.Hash) != len(KeyHash{}) {
+		return "malformed idempotency key"
+	}
 	return ""
 }
 
@@ -39,6 +45,9 @@ func (cmd cancel) isLeaderOnly() bool { return cmd.Reason != leasepb.CancelReaso
 // ownership: a queue entry or a holder is in the group of its lock, a transaction in that of its
 // lease.
 func (cmd cancel) ownership(s *State) ownership {
+	if cmd.UnclaimedKey != nil {
+		return s.ownershipOf(cmd.UnclaimedKey.HomeHash)
+	}
 	forLockGroup := cmd.ForLockGroup && !s.followsOldRule(oldFinalGrants)
 	if forLockGroup || !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) {
 		return s.ownershipOfNamespace(cmd.Lock.Namespace)
@@ -47,6 +56,9 @@ func (cmd cancel) ownership(s *State) ownership {
 }
 
 func (cmd cancel) apply(s *State) *leasepb.Result {
+	if cmd.UnclaimedKey != nil {
+		return cmd.cancelUnclaimedKey(s)
+	}
 	k := newKeyWithLease(replayWhileHeld, cmd.Lease)
 	k.hash = attemptIDOf(cmd.Attempt).sessionKey()
 	switch known := s.keyRecord(k.homeHash, k.hash); {
@@ -88,11 +100,7 @@ func (cmd cancel) cancelNumbered(s *State, k keyRecord) *leasepb.Result {
 	k.sendCount = cmd.Attempt.SendCount
 	s.voidRequest(k)
 	result.Lease, result.Cancelled = own.Lease, len(granted) == 0
-	for _, name := range granted {
-		if !s.ownsNamespace(name.namespace) {
-			result.Grants = append(result.Grants, &leasepb.Grant{Namespace: name.namespace, Lock: name.lock, Lease: own.Lease})
-		}
-	}
+	result.Grants = s.grantsElsewhere(own.Lease, granted)
 	return result
 }
 
@@ -137,7 +145,7 @@ func (cmd cancel) cancelWait(s *State) bool {
 		case i < 0 || r.attempts[i].sendCount > cmd.Attempt.GetSendCount():
 			continue
 		case len(r.attempts) > 1:
-			s.withdrawAttempt(r, i)
+			s.withdrawAttempt(r, i, cancelReasonText(cmd.Reason))
 		default:
 			s.endRequest(r, cancelReasonText(cmd.Reason), leasepb.Code_LOCK_HELD)
 		}
@@ -163,6 +171,7 @@ func (s *State) cancelPending(cmd *leasepb.Cancel) bool {
 	if l == nil {
 		return false
 	}
+	answer := AttemptResult{cancelReason: cancelReasonText(cmd.Reason)}
 	for t := range s.pendingTransactionsOf(l) {
 		i := t.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt))
 		switch {
@@ -170,130 +179,16 @@ func (s *State) cancelPending(cmd *leasepb.Cancel) bool {
 			continue
 		case len(t.attempts) == 1:
 			l = s.mutableLease(l)
-			s.abortTransaction(l, t, AttemptResult{})
+			s.abortTransaction(l, t, answer)
 			s.removeUnusedOneShot(l)
 		default:
 			left := *t
 			left.attempts = slices.Concat(t.attempts[:i], t.attempts[i+1:])
 			s.transactions.Set(&left)
 			s.dropKeyUnlessShared(l.id, left.attempts, t.attempts[i].keyHash)
-			s.endAttempt(t, &t.attempts[i], AttemptResult{})
+			s.endAttempt(t, &t.attempts[i], answer)
 		}
 		return true
 	}
 	return false
-}
-
-// A holder records its recipients: the attempts that are answered with its grant. If a
-// client disconnects before the answer, the node that serves it cancels the attempt. When
-// the last recipient is cancelled, the lock is released.
-//
-// A holder without recipients stays until it is released or its lease ends. It has none
-// if another request of the lease relies on the lock, or if a retry with an Idempotency-Key
-// may ask for the grant.
-
-// rememberedRecipients returns the attempts that a new holder records.
-func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
-	if slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey) || s.followsOldRule(oldFinalGrants) {
-		return nil
-	}
-	return convertAll(of, trackedAttempt.asRecipient)
-}
-
-// asRecipient leaves out the key, whose record the holder would keep in memory.
-func (w trackedAttempt) asRecipient() trackedAttempt {
-	return trackedAttempt{attemptID: w.attemptID, sendCount: w.sendCount}
-}
-
-// clearRecipients keeps a lock held if its recipients are cancelled, because another
-// request of the lease relies on it.
-func (s *State) clearRecipients(p *lockEntry) {
-	if len(p.recipients) > 0 {
-		s.setRecipients(p, nil)
-	}
-}
-
-// noteRepeatedGrant updates the recipients of a holder with which an acquire is answered
-// again. If the acquire is a later send of a recipient, it replaces the earlier one.
-// Another numbered request becomes a further recipient, as long as there is room.
-func (s *State) noteRepeatedGrant(p *lockEntry, a *acquireContext) {
-	w := a.trackedAttempt()
-	i := p.recipients.indexOfAttempt(w.attemptID)
-	switch {
-	case i < 0 && w.keyHash != nil && !w.hasIdempotencyKey() && len(p.recipients) > 0 && len(p.recipients) < maxAttemptsPerRequest:
-		s.setRecipients(p, append(slices.Clip(p.recipients), w.asRecipient()))
-	case i < 0 || w.hasIdempotencyKey():
-		s.clearRecipients(p)
-	case p.recipients[i].sendCount < w.sendCount:
-		later := append(trackedAttempts(nil), p.recipients...)
-		later[i].sendCount = w.sendCount
-		s.setRecipients(p, later)
-	}
-}
-
-func (s *State) setRecipients(p *lockEntry, to trackedAttempts) {
-	l := s.mutableLockSameIndex(p.lock)
-	changed := *p
-	changed.recipients = to
-	l.holders.replaceEntry(&changed)
-	s.derived.lockEntries.Set(&changed)
-}
-
-// releaseUndeliveredGrant releases the locks of a grant if its last recipient is
-// cancelled: no client knows of the grant. While a transaction of the lease has an intent
-// on one of the locks, the cancellation is refused, because the transaction may rely on
-// the holder (R4, R10).
-func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *leasepb.Result {
-	id := IDFromBytes(cmd.Lease)
-	for _, name := range names {
-		p := s.lockEntry(id, name)
-		if l := s.lockRecord(name); l != nil && l.intent != nil && l.intent.lease == id && (cmd.ForLockGroup || p != nil) {
-			return refuseReserved(l.intent)
-		}
-	}
-	var released []*lockEntry
-	for _, name := range names {
-		if p := s.lockEntry(id, name); p != nil && !p.isWaiting() && s.removeRecipient(p, cmd) {
-			released = append(released, p)
-		}
-	}
-	if len(released) == 0 {
-		return &leasepb.Result{}
-	}
-	s.removeUnusedOneShot(s.mustMutableLease(id))
-	return resultReleased(released)
-}
-
-// removeRecipient removes a cancelled attempt from a holder. If it was the last recipient,
-// removeRecipient ends the holder and returns true.
-func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released bool) {
-	i := p.recipients.indexOfAttempt(attemptIDOf(cmd.Attempt))
-	switch {
-	case i < 0 || p.recipients[i].sendCount > cmd.Attempt.GetSendCount():
-		return false
-	case len(p.recipients) > 1:
-		s.setRecipients(p, append(append(trackedAttempts(nil), p.recipients[:i]...), p.recipients[i+1:]...))
-		return false
-	}
-	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)})
-	return true
-}
-
-// UndoGrant returns the commands that take back a grant of which its client was not told: the end
-// of a one-shot lease; under any other lease, only the locks that this request was granted.
-func UndoGrant(r *leasepb.Result, isOneShot bool, atUnixMillis int64) (undo []*leasepb.Command) {
-	if isOneShot {
-		return []*leasepb.Command{{AtUnixMs: atUnixMillis, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: r.Lease}}}}
-	}
-	for _, g := range r.Grants {
-		if i := slices.IndexFunc(undo, func(c *leasepb.Command) bool { return c.GetCancel().Lock.Namespace == g.Namespace }); i >= 0 {
-			undo[i].GetCancel().OtherLocks = append(undo[i].GetCancel().OtherLocks, g.Lock)
-			continue
-		}
-		undo = append(undo, &leasepb.Command{AtUnixMs: atUnixMillis, Op: &leasepb.Command_Cancel{Cancel: &leasepb.Cancel{
-			Lease: r.Lease, Lock: &leasepb.LockRef{Namespace: g.Namespace, Lock: g.Lock}, ForLockGroup: true,
-			Attempt: r.Attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
-		}}})
-	}
-	return undo
 }

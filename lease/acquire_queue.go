@@ -379,16 +379,22 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 	s.answerWithGrant(l, r.attempts, AttemptResult{grantedEntries: granted, isFirstGrant: first})
 }
 
-// answerWithGrant answers attempts that waited. The answer has the fields that they have in common.
+// answerWithGrant answers attempts that waited. The answer has the fields that they have in common. The grant
+// is new to one of them at most: the oldest that is no retry of another attempt.
 func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer AttemptResult) {
-	for _, k := range attempts.distinctKeys() {
-		s.finishKey(l.id, k, answer.grantedEntries, answer.isRepeated)
-	}
+	first := slices.IndexFunc(attempts, func(w trackedAttempt) bool { return !s.isKeyReused(l.id, &w) })
 	answer.Lease, answer.lease = l.id, l
 	for i := range attempts {
 		w, a := &attempts[i], answer
 		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.hasIdempotencyKey()
-		a.isRepeated = a.isRepeated || s.isKeyReused(l.id, w)
+		a.isRepeated = answer.isRepeated || i != first
+		if w.keyHash != nil {
+			if !slices.Contains(attempts[:i].distinctKeys(), *w.keyHash) {
+				isRepeated := answer.isRepeated || a.isRepeated && s.format >= GraceFormat
+				s.finishKey(l.id, *w.keyHash, answer.grantedEntries, isRepeated)
+			}
+			a.newKey = s.newKeyRef(s.keyRecord(l.id.HomeHash(), *w.keyHash))
+		}
 		s.addAttemptResult(a)
 	}
 }
@@ -411,7 +417,10 @@ func (s *State) cancelRequest(l *lease, r *queuedRequest, reason string, code le
 		s.dropPendingKey(l.id, k)
 	}
 	for i := range r.attempts {
-		s.addAttemptResult(AttemptResult{Attempt: r.attempts[i].attemptID, Lease: l.id, refusalCode: code, detail: detail, blockingLocks: blocked})
+		s.addAttemptResult(AttemptResult{
+			Attempt: r.attempts[i].attemptID, Lease: l.id,
+			refusalCode: code, detail: detail, cancelReason: reason, blockingLocks: blocked,
+		})
 	}
 }
 

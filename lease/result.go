@@ -91,7 +91,9 @@ type AttemptResult struct {
 	refusalCode       leasepb.Code
 	detail            string
 	isFirstGrant      bool   // the lease had no grant before
-	isRepeated        bool   // another attempt began the request
+	isRepeated        bool   // the grant is new to another attempt, or to none
+	cancelReason      string // as in the event, if the wait was cancelled
+	newKey            *leasepb.RememberedKeyRef
 	lease             *lease // for a grant
 	grantedEntries    []*lockEntry
 	blockingLocks     []lockName
@@ -102,16 +104,31 @@ func (s *State) addAttemptResult(a AttemptResult) {
 	s.outcome.AttemptResults = append(s.outcome.AttemptResults, a)
 }
 
+// ReleasedDetail is the detail of a Decide that aborts a transaction because its lease has released one of
+// the locks in another group.
+const ReleasedDetail = "one of the locks was released"
+
+// cancelledWaitDetails explain, by the reason of the event, why a wait has ended early.
+var cancelledWaitDetails = map[string]string{
+	reasonReleased:   "the wait was cancelled, because its lease released a lock of the request",
+	reasonClientGone: "the wait was cancelled, because its client had disconnected",
+	reasonNodeGone:   "the wait was cancelled, because its node had lost the connection to the leader",
+}
+
 // Result builds the result of the attempt's acquire. Only the node that serves the
 // attempt needs it.
 func (a *AttemptResult) Result() *leasepb.Result {
 	switch a.refusalCode {
 	case leasepb.Code_OK:
 		r := resultGranted(a.lease, a.grantedEntries)
-		r.HasIdempotencyKey, r.Repeated = a.hasIdempotencyKey, a.isRepeated
+		r.HasIdempotencyKey, r.Repeated, r.NewKey = a.hasIdempotencyKey, a.isRepeated, a.newKey
 		return r
 	case leasepb.Code_LOCK_HELD:
-		return refuseHeld(a.blockingLocks)
+		r := refuseHeld(a.blockingLocks)
+		if detail, isCancelled := cancelledWaitDetails[a.cancelReason]; isCancelled {
+			r.Detail, r.WaitCancelled = detail, true
+		}
+		return r
 	case leasepb.Code_LEASE_NOT_FOUND:
 		return refuseLeaseNotFound()
 	}
@@ -171,10 +188,15 @@ type LockHeldError struct {
 	// BlockingLocks are the locks that could not be granted, as they were at the time of
 	// the decision. The list is empty if the leader has not filled it in.
 	BlockingLocks []*leasepb.LockView
-	detail        string
+	// Cancelled is set if the wait was cancelled before it was over. The lock may be free by now.
+	Cancelled bool
+	detail    string
 }
 
 func (e *LockHeldError) Error() string {
+	if e.Cancelled {
+		return e.detail
+	}
 	if len(e.BlockingLocks) == 0 {
 		return "lock held: " + e.detail
 	}
@@ -203,7 +225,7 @@ func ResultError(r *leasepb.Result) error {
 	case leasepb.Code_OK, leasepb.Code_QUEUED, leasepb.Code_RELEASE_PENDING:
 		return nil
 	case leasepb.Code_LOCK_HELD:
-		return &LockHeldError{BlockingLocks: r.BlockingLocks, detail: r.Detail}
+		return &LockHeldError{BlockingLocks: r.BlockingLocks, Cancelled: r.WaitCancelled, detail: r.Detail}
 	case leasepb.Code_WRONG_GROUP, leasepb.Code_RESERVED:
 		return err // its text has the detail
 	}

@@ -28,7 +28,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 //	acquire LOCK,... LEASE [oneshot] [direct=N] [ttl=30s] [wait=0s] [attempt=BOOT/NUMBER] [try=N] [owner=TEXT]
 //	release LOCK LEASE [token=N] [withdrawAttempt]
 //	release-all [LOCK,...] LEASE [step=begin|part|forget] [number=N] [in=NAMESPACE,...]
-//	cancel LOCK LEASE attempt=BOOT/NUMBER [try=N] [reason=wait|client|node]
+//	cancel LOCK LEASE attempt=BOOT/NUMBER [try=N] [reason=wait|client|node] [unclaimed=KEY index=N]
 //	end LEASE                             force LOCK [token=N] [reason=TEXT]
 //	expire LEASE,...                      open LOCK index=N      forget KEY index=N [ns=jobs]
 //	prepare NUMBER LOCK,... LEASE [stays] [wait=0s] [attempt=BOOT/NUMBER] [try=N] [owner=TEXT]
@@ -696,6 +696,12 @@ func (s *script) build(c call) *leasepb.Command {
 			Lease: id[:], Lock: parseLock(s.t, c.arg(0)).lock.lockRefMessage(), Attempt: c.attempt(), Reason: reason,
 			WasDirect: c.number("direct", 0) == 1, ForLockGroup: c.number("hold", 0) == 1, OtherLocks: strings.Fields(strings.ReplaceAll(c.option("others", ""), ",", " ")),
 		}}
+		if key := c.option("unclaimed", ""); key != "" {
+			hash := hashText(key)
+			cmd.GetCancel().UnclaimedKey = &leasepb.RememberedKeyRef{
+				Hash: hash[:], Index: c.number("index", 0), HomeHash: HashNamespace(c.option("ns", "jobs")),
+			}
+		}
 	case "end":
 		id := s.lease(c)
 		cmd.Op = &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{

@@ -73,12 +73,15 @@ type keyRecord struct {
 	remoteNamespaces []string
 	// releaseNumber is set in the records of a release in steps (release_steps.go).
 	releaseNumber uint64
+	// isRepeated is set if the grant was not new to the request. Before GraceFormat, only numbered requests have it.
+	isRepeated bool
+	// wasReplayed is set if a retry was answered with the grant of an Idempotency-Key (R13).
+	wasReplayed bool
 
 	// The other fields are only for numbered requests.
 	sendCount  uint64 // of the latest send; earlier ones have no effect any more
 	waitMillis int64  // the process may repeat the request for so much longer
 	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
-	isRepeated bool   // the lease had the granted locks before
 }
 
 func (k *keyRecord) isNumbered() bool { return k.sendCount > 0 }
@@ -185,6 +188,7 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered():
 		return refuseMismatch()
 	}
+	s.noteReplay(k)
 	result := s.repeatCommand(op, k)
 	result.Repeated = result.Repeated || !k.isPending && len(result.Grants) > 0 && s.isKeyOfOther(k, first.attemptID)
 	return result
@@ -338,7 +342,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	case leasepb.Code_OK:
 		k.cancelled, k.remoteNamespaces, k.isUnfinished = result.Cancelled, result.RemoteNamespaces, result.More
 		k.releaseNumber = result.ReleaseNumber
-		k.notHeldLocks, k.isRepeated = convertAll(result.NotHeld, lockNameOf), result.Repeated && k.isNumbered()
+		k.notHeldLocks, k.isRepeated = convertAll(result.NotHeld, lockNameOf), result.Repeated && s.remembersRepeated(k)
 		if k.replayRule == replayWhileHeld {
 			k.lockEntries = slices.Clone(s.scratch.grantedEntries)
 		} else {
@@ -346,6 +350,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		}
 		s.noteLastToken(k, result)
 		s.rememberKey(k)
+		result.NewKey = s.newKeyRef(k)
 		if k.isUnfinished {
 			result.Released = nil // the last answer lists all of them
 		}
@@ -353,6 +358,10 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		s.voidEarlierSends(k)
 	}
 	return result
+}
+
+func (s *State) remembersRepeated(k *keyRecord) bool {
+	return k.isNumbered() || s.format >= GraceFormat
 }
 
 // resumeCommand continues a release for which earlier entries had no budget left. The
@@ -423,7 +432,7 @@ func (s *State) finishKey(of ID, hash KeyHash, granted []*lockEntry, isRepeated 
 	}
 	done := *k
 	done.isPending = false
-	done.lockEntries, done.isRepeated = granted, isRepeated && k.isNumbered()
+	done.lockEntries, done.isRepeated = granted, isRepeated && s.remembersRepeated(k)
 	s.rememberKey(&done)
 }
 

@@ -377,6 +377,9 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeBytes(k.lease[:])
 	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
 	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
+	if c.format >= GraceFormat {
+		c.codeFlags(&k.wasReplayed)
+	}
 	if isStep {
 		codeNumber(c, &k.releaseNumber)
 	}

@@ -42,6 +42,9 @@ func (cmd decide) apply(s *State) *leasepb.Result {
 		return s.restartTransaction(l, t, t.attempts)
 	}
 	answer := AttemptResult{refusalCode: cmd.Code, detail: cmd.Detail, blockingLocks: convertAll(cmd.BlockedBy, lockNameOf)}
+	if cmd.Detail == ReleasedDetail {
+		answer.cancelReason = reasonReleased
+	}
 	if cmd.TryLocksOnly && t.mayWaitForLocks() {
 		return s.restartTransaction(l, t, s.endTryLocks(t, answer))
 	}
@@ -169,7 +172,9 @@ func (s *State) abortTransaction(l *lease, t *transaction, answer AttemptResult)
 
 // withdrawTransaction aborts a pending transaction because one of its locks is released.
 func (s *State) withdrawTransaction(l *lease, t *transaction) {
-	s.abortTransaction(l, t, AttemptResult{refusalCode: leasepb.Code_LOCK_HELD, blockingLocks: []lockName{t.requestedLocks[0].lock}})
+	s.abortTransaction(l, t, AttemptResult{
+		refusalCode: leasepb.Code_LOCK_HELD, cancelReason: reasonReleased, blockingLocks: []lockName{t.anchorLock()},
+	})
 }
 
 // undoLocalPrepare removes the intents and queue entries of a transaction in this group.

@@ -3370,7 +3370,10 @@ type Cancel struct {
 	OtherLocks []string `protobuf:"bytes,6,rep,name=other_locks,json=otherLocks,proto3" json:"other_locks,omitempty"`
 	// The group of the locks may have granted them without a transaction, so that the home group
 	// does not know of it. Since format 5.
-	WasDirect     bool `protobuf:"varint,7,opt,name=was_direct,json=wasDirect,proto3" json:"was_direct,omitempty"`
+	WasDirect bool `protobuf:"varint,7,opt,name=was_direct,json=wasDirect,proto3" json:"was_direct,omitempty"`
+	// Takes back the grant that has created this record of an Idempotency-Key, and deletes the record, unless a retry
+	// was answered from it. The Cancel is then for the group of the key, and ends no wait. Since format 6.
+	UnclaimedKey  *RememberedKeyRef `protobuf:"bytes,15,opt,name=unclaimed_key,json=unclaimedKey,proto3" json:"unclaimed_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3452,6 +3455,13 @@ func (x *Cancel) GetWasDirect() bool {
 		return x.WasDirect
 	}
 	return false
+}
+
+func (x *Cancel) GetUnclaimedKey() *RememberedKeyRef {
+	if x != nil {
+		return x.UnclaimedKey
+	}
+	return nil
 }
 
 // EndLease revokes a lease. With forced, somebody else than its holder does (since format
@@ -4727,10 +4737,13 @@ type Result struct {
 	// NoteLostLocks: the lock-delay with which the forced release must continue (R14).
 	LockDelayMs int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	// Steps of a release: the number of the release, or that a release without steps has stored the key.
-	ReleaseNumber      uint64        `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
-	HasKeyWithoutSteps bool          `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
-	Ticket             uint64        `protobuf:"varint,34,opt,name=ticket,proto3" json:"ticket,omitempty"`            // NEEDS_REGISTRATION
-	Registration       *Registration `protobuf:"bytes,35,opt,name=registration,proto3" json:"registration,omitempty"` // Register
+	ReleaseNumber      uint64 `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
+	HasKeyWithoutSteps bool   `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
+	// Acquire: the record that this grant has created for its Idempotency-Key; absent for a replay. Since format 6.
+	NewKey        *RememberedKeyRef `protobuf:"bytes,50,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
+	WaitCancelled bool              `protobuf:"varint,51,opt,name=wait_cancelled,json=waitCancelled,proto3" json:"wait_cancelled,omitempty"` // LOCK_HELD: the wait was cancelled before it was over
+	Ticket        uint64            `protobuf:"varint,34,opt,name=ticket,proto3" json:"ticket,omitempty"`                                    // NEEDS_REGISTRATION
+	Registration  *Registration     `protobuf:"bytes,35,opt,name=registration,proto3" json:"registration,omitempty"`                         // Register
 	// Acquire with for_lock_group: the lease has its home in another group. The result lacks the attributes
 	// of the lease, and counts only if a ConfirmLeaseQuery finds the lease alive.
 	IsLeaseRemote bool `protobuf:"varint,36,opt,name=is_lease_remote,json=isLeaseRemote,proto3" json:"is_lease_remote,omitempty"`
@@ -4985,6 +4998,20 @@ func (x *Result) GetReleaseNumber() uint64 {
 func (x *Result) GetHasKeyWithoutSteps() bool {
 	if x != nil {
 		return x.HasKeyWithoutSteps
+	}
+	return false
+}
+
+func (x *Result) GetNewKey() *RememberedKeyRef {
+	if x != nil {
+		return x.NewKey
+	}
+	return nil
+}
+
+func (x *Result) GetWaitCancelled() bool {
+	if x != nil {
+		return x.WaitCancelled
 	}
 	return false
 }
@@ -6041,7 +6068,7 @@ const file_lease_proto_rawDesc = "" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
 	"\x0fdecision_number\x18\x03 \x01(\x04R\x0edecisionNumber\"L\n" +
 	"\x10RemoveIdleLeases\x128\n" +
-	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"\x9a\x02\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"\xe1\x02\n" +
 	"\x06Cancel\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12+\n" +
 	"\x04lock\x18\x02 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x121\n" +
@@ -6051,7 +6078,8 @@ const file_lease_proto_rawDesc = "" +
 	"\vother_locks\x18\x06 \x03(\tR\n" +
 	"otherLocks\x12\x1d\n" +
 	"\n" +
-	"was_direct\x18\a \x01(\bR\twasDirect\"\x8b\x01\n" +
+	"was_direct\x18\a \x01(\bR\twasDirect\x12E\n" +
+	"\runclaimed_key\x18\x0f \x01(\v2 .lockd.lease.v1.RememberedKeyRefR\funclaimedKey\"\x8b\x01\n" +
 	"\bEndLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x16\n" +
 	"\x06forced\x18\x02 \x01(\bR\x06forced\x12\x16\n" +
@@ -6135,7 +6163,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x93\v\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xf5\v\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -6173,7 +6201,9 @@ const file_lease_proto_rawDesc = "" +
 	"notedToken\x12\"\n" +
 	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\x12%\n" +
 	"\x0erelease_number\x18  \x01(\x04R\rreleaseNumber\x121\n" +
-	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\x12\x16\n" +
+	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\x129\n" +
+	"\anew_key\x182 \x01(\v2 .lockd.lease.v1.RememberedKeyRefR\x06newKey\x12%\n" +
+	"\x0ewait_cancelled\x183 \x01(\bR\rwaitCancelled\x12\x16\n" +
 	"\x06ticket\x18\" \x01(\x04R\x06ticket\x12@\n" +
 	"\fregistration\x18# \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12&\n" +
 	"\x0fis_lease_remote\x18$ \x01(\bR\risLeaseRemote\x12\"\n" +
@@ -6484,53 +6514,55 @@ var file_lease_proto_depIdxs = []int32{
 	8,   // 67: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
 	18,  // 68: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
 	4,   // 69: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	45,  // 70: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	8,   // 71: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	8,   // 72: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	49,  // 73: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	8,   // 74: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	52,  // 75: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	53,  // 76: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	51,  // 77: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	31,  // 78: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	49,  // 79: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	55,  // 80: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	12,  // 81: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	57,  // 82: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	57,  // 83: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	57,  // 84: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	57,  // 85: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	57,  // 86: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	57,  // 87: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	5,   // 88: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	65,  // 89: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	65,  // 90: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	8,   // 91: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	8,   // 92: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	18,  // 93: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	26,  // 94: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	68,  // 95: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	45,  // 96: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	22,  // 97: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 98: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 99: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 100: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 101: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 102: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 103: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	66,  // 104: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	67,  // 105: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	67,  // 106: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	7,   // 107: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	65,  // 108: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	65,  // 109: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	6,   // 110: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 111: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	112, // [112:112] is the sub-list for method output_type
-	112, // [112:112] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	55,  // 70: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	45,  // 71: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	8,   // 72: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	8,   // 73: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	49,  // 74: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	8,   // 75: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	52,  // 76: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	53,  // 77: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	51,  // 78: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	31,  // 79: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	49,  // 80: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	55,  // 81: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	12,  // 82: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 83: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	57,  // 84: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	57,  // 85: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	57,  // 86: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	57,  // 87: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	57,  // 88: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	5,   // 89: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	65,  // 90: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	65,  // 91: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	8,   // 92: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	8,   // 93: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	18,  // 94: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	26,  // 95: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	68,  // 96: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	45,  // 97: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	55,  // 98: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	22,  // 99: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 100: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 101: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 102: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 103: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 104: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 105: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	66,  // 106: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	67,  // 107: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	67,  // 108: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	7,   // 109: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	65,  // 110: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	65,  // 111: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	6,   // 112: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 113: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	114, // [114:114] is the sub-list for method output_type
+	114, // [114:114] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }

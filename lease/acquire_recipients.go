@@ -1,0 +1,216 @@
+package lease
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// GraceFormat is the first format in which a wait with an Idempotency-Key outlasts its call by a grace
+// period, and in which a keyed grant that nobody has received is taken back (R13).
+const GraceFormat = 6
+
+// A holder records its recipients: the attempts that are answered with its grant. If a
+// client disconnects before the answer, the node that serves it cancels the attempt. When
+// the last recipient is cancelled, the lock is released.
+//
+// An Idempotency-Key is one recipient, however many attempts share it, because each of them and each retry
+// is answered with the same grant.
+//
+// A holder without recipients stays until it is released or its lease ends. It has none if another request
+// of the lease relies on the lock, or if it was granted under an Idempotency-Key before GraceFormat.
+
+// rememberedRecipients returns the recipients that a new holder records.
+func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
+	hasKey := slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey)
+	if hasKey && s.format < GraceFormat || s.followsOldRule(oldFinalGrants) {
+		return nil
+	}
+	var recipients trackedAttempts
+	for _, w := range of {
+		switch {
+		case !w.hasIdempotencyKey():
+			recipients = append(recipients, w.asRecipient())
+		case recipients.indexOfAttempt(w.keyHash.recipientID()) < 0:
+			recipients = append(recipients, trackedAttempt{attemptID: w.keyHash.recipientID(), sendCount: s.counter + 1})
+		}
+	}
+	return recipients
+}
+
+// recipientID returns the id under which holders record an Idempotency-Key.
+//
+// A key can be deleted and used again while a Cancel of its first grant is on the way to another group. The
+// counter therefore takes the place of the send count. A recipient has the counter's next value before the
+// grant, and the Cancel has the index of the key's record, which is assigned after the grant. So the Cancel
+// matches its own grant, and no later one.
+func (h KeyHash) recipientID() AttemptID {
+	return AttemptID{Boot: ^binary.BigEndian.Uint64(h[:]), Number: binary.BigEndian.Uint64(h[8:])}
+}
+
+// asRecipient leaves out the key, whose record the holder would keep in memory.
+func (w trackedAttempt) asRecipient() trackedAttempt {
+	return trackedAttempt{attemptID: w.attemptID, sendCount: w.sendCount}
+}
+
+// clearRecipients keeps a lock held if its recipients are cancelled, because another
+// request of the lease relies on it.
+func (s *State) clearRecipients(p *lockEntry) {
+	if len(p.recipients) > 0 {
+		s.setRecipients(p, nil)
+	}
+}
+
+// noteRepeatedGrant updates the recipients of a holder with which an acquire is answered
+// again. If the acquire is a later send of a recipient, it replaces the earlier one.
+// Another numbered request becomes a further recipient, as long as there is room.
+func (s *State) noteRepeatedGrant(p *lockEntry, a *acquireContext) {
+	w := a.trackedAttempt()
+	i := p.recipients.indexOfAttempt(w.attemptID)
+	switch {
+	case i < 0 && w.keyHash != nil && !w.hasIdempotencyKey() && len(p.recipients) > 0 && len(p.recipients) < maxAttemptsPerRequest:
+		s.setRecipients(p, append(slices.Clip(p.recipients), w.asRecipient()))
+	case i < 0 || w.hasIdempotencyKey():
+		s.clearRecipients(p)
+	case p.recipients[i].sendCount < w.sendCount:
+		later := append(trackedAttempts(nil), p.recipients...)
+		later[i].sendCount = w.sendCount
+		s.setRecipients(p, later)
+	}
+}
+
+func (s *State) setRecipients(p *lockEntry, to trackedAttempts) {
+	l := s.mutableLockSameIndex(p.lock)
+	changed := *p
+	changed.recipients = to
+	l.holders.replaceEntry(&changed)
+	s.derived.lockEntries.Set(&changed)
+}
+
+// releaseUndeliveredGrant releases the locks of a grant if its last recipient is
+// cancelled: no client knows of the grant. While a transaction of the lease has an intent
+// on one of the locks, the cancellation is refused, because the transaction may rely on
+// the holder (R4, R10).
+func (s *State) releaseUndeliveredGrant(cmd *leasepb.Cancel, names []lockName) *leasepb.Result {
+	id := IDFromBytes(cmd.Lease)
+	for _, name := range names {
+		p := s.lockEntry(id, name)
+		if l := s.lockRecord(name); l != nil && l.intent != nil && l.intent.lease == id && (cmd.ForLockGroup || p != nil) {
+			return refuseReserved(l.intent)
+		}
+	}
+	var released []*lockEntry
+	for _, name := range names {
+		if p := s.lockEntry(id, name); p != nil && !p.isWaiting() && s.removeRecipient(p, cmd) {
+			released = append(released, p)
+		}
+	}
+	if len(released) == 0 {
+		return &leasepb.Result{}
+	}
+	s.removeUnusedOneShot(s.mustMutableLease(id))
+	return resultReleased(released)
+}
+
+// removeRecipient removes a cancelled attempt from a holder. If it was the last recipient,
+// removeRecipient ends the holder and returns true.
+func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released bool) {
+	i := p.recipients.indexOfAttempt(attemptIDOf(cmd.Attempt))
+	switch {
+	case i < 0 || p.recipients[i].sendCount > cmd.Attempt.GetSendCount():
+		return false
+	case len(p.recipients) > 1:
+		s.setRecipients(p, append(append(trackedAttempts(nil), p.recipients[:i]...), p.recipients[i+1:]...))
+		return false
+	}
+	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)})
+	return true
+}
+
+// newKeyRef returns the value of Result.new_key for the grant that has created a record.
+func (s *State) newKeyRef(k *keyRecord) *leasepb.RememberedKeyRef {
+	if k.isNumbered() || k.replayRule != replayWhileHeld || s.format < GraceFormat {
+		return nil
+	}
+	return &leasepb.RememberedKeyRef{Hash: k.hash[:], Index: k.index, HomeHash: k.homeHash}
+}
+
+// noteReplay records that a retry is answered from the record of a key. Its client may rely on the grant
+// from now on, although a Cancel of that grant may be in the log already.
+func (s *State) noteReplay(k *keyRecord) {
+	if k.isPending || k.wasReplayed || k.replayRule != replayWhileHeld || s.format < GraceFormat {
+		return
+	}
+	replayed := *k
+	replayed.wasReplayed = true
+	s.setKeyRecord(&replayed)
+}
+
+// cancelUnclaimedKey takes back a keyed grant whose first response has reached nobody, unless a retry has
+// claimed it since. The key is deleted, so that a later retry acquires the locks anew (R13).
+func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
+	ref := cmd.UnclaimedKey
+	k := s.keyRecord(ref.HomeHash, KeyHash(ref.Hash))
+	if k == nil || k.isPending || k.isVoid || k.isNumbered() || k.replayRule != replayWhileHeld || k.index != ref.Index {
+		return &leasepb.Result{}
+	}
+	if k.wasReplayed || !s.mayBeRecipient(k) {
+		return &leasepb.Result{}
+	}
+	result := s.takeBackKeyedGrant(k, cmd.Reason)
+	if result.Code == leasepb.Code_OK {
+		s.deleteKeyRecord(k)
+	}
+	return result
+}
+
+// mayBeRecipient reports whether a holder records a key, or may do so in another group.
+func (s *State) mayBeRecipient(k *keyRecord) bool {
+	return slices.ContainsFunc(k.lockEntries, func(granted *lockEntry) bool {
+		p := s.lockEntry(k.lease, granted.lock)
+		return !s.ownsNamespace(granted.lock.namespace) || p != nil && p.recipients.indexOfAttempt(k.hash.recipientID()) >= 0
+	})
+}
+
+// takeBackKeyedGrant removes an Idempotency-Key from the recipients of its grant, and releases the locks that
+// have no other. The result has the grants that other groups must take back, and the recipient. The caller
+// must make sure that no retry is answered from the record afterwards, unless the result is a refusal.
+func (s *State) takeBackKeyedGrant(k *keyRecord, reason leasepb.CancelReason) *leasepb.Result {
+	undo := &leasepb.Cancel{Lease: k.lease[:], Attempt: k.hash.recipientID().attemptMessage(k.index), Reason: reason}
+	granted := convertAll(k.lockEntries, func(p *lockEntry) lockName { return p.lock })
+	result := s.releaseUndeliveredGrant(undo, granted)
+	if result.Code == leasepb.Code_OK {
+		result.Lease, result.Attempt, result.Grants = undo.Lease, undo.Attempt, s.grantsElsewhere(undo.Lease, granted)
+	}
+	return result
+}
+
+// grantsElsewhere returns the locks of a grant that are in other groups.
+func (s *State) grantsElsewhere(lease []byte, granted []lockName) (grants []*leasepb.Grant) {
+	for _, name := range granted {
+		if !s.ownsNamespace(name.namespace) {
+			grants = append(grants, &leasepb.Grant{Namespace: name.namespace, Lock: name.lock, Lease: lease})
+		}
+	}
+	return grants
+}
+
+// UndoGrant returns the commands that take back a grant of which its client was not told: the end
+// of a one-shot lease; under any other lease, only the locks that this request was granted.
+func UndoGrant(r *leasepb.Result, isOneShot bool, atUnixMillis int64) (undo []*leasepb.Command) {
+	if isOneShot {
+		return []*leasepb.Command{{AtUnixMs: atUnixMillis, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: r.Lease}}}}
+	}
+	for _, g := range r.Grants {
+		if i := slices.IndexFunc(undo, func(c *leasepb.Command) bool { return c.GetCancel().Lock.Namespace == g.Namespace }); i >= 0 {
+			undo[i].GetCancel().OtherLocks = append(undo[i].GetCancel().OtherLocks, g.Lock)
+			continue
+		}
+		undo = append(undo, &leasepb.Command{AtUnixMs: atUnixMillis, Op: &leasepb.Command_Cancel{Cancel: &leasepb.Cancel{
+			Lease: r.Lease, Lock: &leasepb.LockRef{Namespace: g.Namespace, Lock: g.Lock}, ForLockGroup: true,
+			Attempt: r.Attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
+		}}})
+	}
+	return undo
+}
