@@ -83,6 +83,17 @@ func force(call, ret int64, o Outcome, ended ...int64) Operation {
 	return op
 }
 
+// leaseThatEnds creates the lease "a" in a namespace and revokes it. Its wait for jobs/one is told so, but a later
+// read shows it as the holder.
+func leaseThatEnds(home string) []Operation {
+	return []Operation{
+		during(0, 1, Operation{Kind: KindCreate, Outcome: OutcomeDone, Namespace: home, Lease: "a", TTL: time.Second}),
+		during(10, 90, Operation{Kind: KindRevoke, Outcome: OutcomeDone, Lease: "a"}),
+		waits(on(5, 30, Operation{Kind: KindAcquire, Outcome: OutcomeLeaseGone, Lease: "a", Owner: "a"})),
+		read(40, 50, 1, held("a", 1)), read(100, 110, 1),
+	}
+}
+
 func TestGoodHistories(t *testing.T) {
 	for name, ops := range map[string][]Operation{
 		"one after the other": {got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), got(40, 50, "b", 2)},
@@ -154,6 +165,9 @@ func TestGoodHistories(t *testing.T) {
 		"force-release of several at once": {in(got(0, 10, "a", 1), ModeShared, 0, 0), in(got(0, 10, "b", 2), ModeShared, 0, 0), force(20, 30, OutcomeDone, 1, 2), read(20, 30, 2)},
 		"revoke":                           {got(0, 10, "a", 1), during(20, 30, Operation{Kind: KindRevoke, Outcome: OutcomeDone, Lease: "a", Answer: Answer{EndedHolds: []HoldRef{{"jobs", "one", 1}}}}), got(25, 40, "b", 2)},
 		"a free lock, removed meanwhile, has a higher last token": {got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), read(40, 50, 9), got(60, 70, "b", 10)},
+		"a grant to a lease of another group that has ended":      leaseThatEnds("elsewhere"),
+		"an undelivered grant with a key is taken back, and the retry starts again": {
+			key("k", lost(0, "a")), read(20, 30, 1, Holder{"a0", "a", ModeExclusive, 0, 1}), key("k", got(40, 50, "a", 2))},
 		"a stale read": {got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), on(40, 50, Operation{Kind: KindRead, Outcome: OutcomeDone, IsStale: true, Answer: Answer{Holders: []Holder{held("a", 1)}}})},
 		"verify": {got(0, 10, "a", 1), on(20, 30, Operation{Kind: KindVerify, Outcome: OutcomeDone, Token: 1, Answer: Answer{IsValid: true}}),
 			release(40, 50, "a", 1, OutcomeReleased), on(45, 60, Operation{Kind: KindVerify, Outcome: OutcomeDone, Token: 1})},
@@ -213,6 +227,9 @@ func TestBadHistories(t *testing.T) {
 		{"force-release skips a holder", "S6", []Operation{in(got(0, 10, "a", 1), ModeShared, 0, 0), in(got(0, 10, "b", 2), ModeShared, 0, 0), force(20, 30, OutcomeDone, 1)}},
 		{"force-release of a released grant", "S6", []Operation{got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), force(40, 50, OutcomeDone, 1)}},
 		{"two grants with one idempotency key", "R8", []Operation{key("k", got(0, 10, "a", 1)), release(20, 30, "a", 1, OutcomeReleased), key("k", got(40, 50, "b", 2))}},
+		{"an ended lease holds a lock at its home", "S6", leaseThatEnds("jobs")},
+		{"a delivered grant with a key is taken back", "S3", []Operation{
+			key("k", lost(0, "a")), key("k", got(20, 30, "a", 1)), event(50, EventReleased, "a", 1)}},
 		{"a grant in another mode than requested", "R13", []Operation{lost(0, "a"), read(20, 30, 1, Holder{"a", "a", ModeShared, 0, 1})}},
 		{"refused because of a lock-delay before the lease can have expired", "S3", []Operation{
 			got(0, 10, "a", 1), event(500, EventExpired, "a", 1), on(510, 520, Operation{Kind: KindAcquire, Outcome: OutcomeBlocked})}},

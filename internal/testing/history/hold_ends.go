@@ -99,11 +99,15 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 			return mayHaveHappened
 		}
 	case KindAcquire:
-		if isSameLock && (op.IsOneShot || op.Outcome != OutcomeGranted || !g.isAnswered()) && op.IdempotencyKey == "" && endedBeforeAnswer(op, g) {
+		if !isSameLock || op.IdempotencyKey != "" && g.isAnswered() {
+			break
+		}
+		if (op.IsOneShot || op.Outcome != OutcomeGranted || !g.isAnswered()) && endedBeforeAnswer(op, g) {
 			return mayHaveHappened
 		}
-		// If a grant cannot be delivered to its client, the leader releases it at once.
-		if isSameLock && op.Outcome == OutcomeUnknown && !g.isAnswered() && op.IdempotencyKey == "" && f.mayHaveRequested(op, g) && f.earliestCall(*op) <= g.latestAt {
+		// If a grant cannot be delivered to its client, the leader releases it.
+		isUndelivered := op.Outcome == OutcomeUnknown && !g.isAnswered()
+		if isUndelivered && f.mayHaveRequested(op, g) && f.earliestCall(*op) <= g.latestAt {
 			return mayHaveHappened
 		}
 	}
@@ -134,7 +138,7 @@ func (f *lockHistory) earliestExpiryOf(g *knownGrant) int64 {
 func (f *lockHistory) checkHoldEnd(g *knownGrant) error {
 	// If the client repeated a request that was not carried out, the last answer counts.
 	last := slices.MaxFunc(g.possibleAcquires, func(a, b Operation) int { return cmp.Compare(a.ReturnedAt, b.ReturnedAt) })
-	if endedBeforeAnswer(&last, g) && last.ReturnedAt < g.holdEnd.latestAt {
+	if endedBeforeAnswer(&last, g) && !f.endedElsewhere(&last) && last.ReturnedAt < g.holdEnd.latestAt {
 		g.holdEnd.latestAt = last.ReturnedAt
 		g.holdEnd.explainedBy = append(g.holdEnd.explainedBy, last)
 	}

@@ -135,6 +135,8 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 			continue
 		}
 		switch {
+		case f.endedElsewhere(op) && op.Lease == g.lease && f.mayHaveRequested(op, g):
+			g.possibleAcquires = append(g.possibleAcquires, *op)
 		case endedBeforeAnswer(op, g):
 			retried = append(retried, *op)
 		case g.isAnswerOf(*op), op.Outcome == OutcomeUnknown && f.mayHaveRequested(op, g):
@@ -177,6 +179,13 @@ func (g *knownGrant) isAnswerOf(acquire Operation) bool {
 	return acquire.Outcome == OutcomeGranted && acquire.Token == g.token
 }
 
+// endedElsewhere reports whether an operation was told that its lease has ended, and the lease may have its home in
+// another group than the lock. That group learns of the end later. Until then it can grant the lock, and readers
+// see the holder, but the client never gets the grant (R22).
+func (f *lockHistory) endedElsewhere(op *Operation) bool {
+	return op.Outcome == OutcomeLeaseGone && op.Lease != "" && f.leaseLifetime(op.Lease).homeNamespace != f.namespace
+}
+
 // isAnswered reports whether an answer has told a client of the grant.
 func (g *knownGrant) isAnswered() bool { return slices.ContainsFunc(g.possibleAcquires, g.isAnswerOf) }
 
@@ -184,15 +193,15 @@ func (g *knownGrant) isAnswered() bool { return slices.ContainsFunc(g.possibleAc
 // another one, because the hold had ended before. A node that missed a grant repeats the
 // request. If the node was disconnected for too long, the leader has released the lock, and grants
 // it once more.
-// Meanwhile the hold may have expired or been force-released. A repeated request with an
-// idempotency key is told that its grant has ended.
+// Meanwhile the hold may have expired or been force-released. A request with an idempotency key
+// starts again only if no client has received its grant. Otherwise it is told that the grant has ended.
 func endedBeforeAnswer(op *Operation, g *knownGrant) bool {
 	switch {
 	case op.Kind != KindAcquire || op.Token == g.token || op.Owner != g.owner:
 		return false
 	case op.Owner == "": // op may be one of several requests of its lease
 		return op.Outcome == OutcomeGranted && op.Token > g.token && op.Lease == g.lease
-	case op.IdempotencyKey != "":
+	case op.IdempotencyKey != "" && slices.ContainsFunc(g.sightings, g.isAnswerOf):
 		return op.Outcome == OutcomeLeaseGone || op.Outcome == OutcomeNotHolder
 	}
 	return op.Outcome != OutcomeUnknown && (op.IsOneShot || op.Lease == g.lease)

@@ -32,6 +32,7 @@ type trackedAcquire struct {
 	// stoppedWaitingAt is when an attempt last ended before its wait was over, because a lock was
 	// released or the transaction ended.
 	stoppedWaitingAt time.Duration
+	calls            openCalls
 }
 
 func (s *Sim) trackedAcquire(owner string) *trackedAcquire {
@@ -76,7 +77,10 @@ func historyMode(m leasepb.Mode) history.LockMode {
 // granted locks too. Locks may stay if a later request of the lease relies on them, or if
 // an idempotency key allows a retry.
 func (s *Sim) checkAbandonedRequest(n *simulatedNode, owner string, cmd *leasepb.Command, began time.Duration) {
-	const soon = time.Second
+	soon := time.Second
+	if cmd.Key != nil {
+		soon += 2 * s.electionTimeout() // the time for a retry
+	}
 	id := lease.IDFromBytes(cmd.GetAcquire().GetLease())
 	if !s.cfg.WithoutFaults || s.cfg.startFaults != nil || s.cfg.turnDuration != 0 {
 		return

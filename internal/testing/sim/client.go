@@ -177,12 +177,15 @@ var errRefused = errors.New("connection refused")
 // sendCommand sends a command as package httpapi does. If the client has disconnected, it
 // takes back a grant that has no idempotency key.
 func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave time.Duration, by string) requestOutcome {
+	endCall := c.sim.noteOpenCall(cmd, by)
+	defer endCall()
 	return c.sendRequest(at, wait, leave, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		began := c.sim.now
 		e, result, err := n.clusterCore.NewCommand(cmd)
 		left, answered := false, false
 		oneShot := cmd.GetAcquire().GetOneShot() != nil
 		abandon := n.runClientRequest(e, err, answer, func() {
+			endCall()
 			r, err := result()
 			o := toRequestOutcome(r, err)
 			n.traceEvent("answer", uint64(e.Group()), 0, func() string { return fmt.Sprintf("%s %s %v", by, o.kind, err) })

@@ -32,6 +32,7 @@ type leaseLifetime struct {
 	lastJoinedAt     time.Duration // when a request last asked for a lock that the lease held or waited for
 	// stoppedWaitingAt is as in trackedAcquire.
 	stoppedWaitingAt time.Duration
+	acquires         openCalls
 }
 
 // followLeaseEnd is called when the home group ends a lease. The other groups must soon

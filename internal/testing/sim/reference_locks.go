@@ -29,6 +29,15 @@ type grantRecord struct {
 	releasedAt  time.Duration // by a client
 }
 
+// intentsOf returns the grants for which a group has voted.
+func intentsOf(state *lease.State) map[grantKey]bool {
+	intents := make(map[grantKey]bool)
+	for x := range state.Intents {
+		intents[grantKey{lockName{x.Namespace, x.Lock}, x.Lease, x.Token}] = true
+	}
+	return intents
+}
+
 func (w *referenceModel) grantRecord(k grantKey) *grantRecord { return recordOf(w.grantRecords, k) }
 
 // noteStoppedWait records that a request ended before its wait was over.
@@ -107,6 +116,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		}
 	case leasepb.EventType_EVENT_ACQUIRED:
 		w.checkGrant(r, name, l, e)
+		w.checkGrantedWait(name, l, e.Lease)
 		a.heldLocks[e.Lease]++
 		if l.removeFromQueue(e.Lease) {
 			w.sim.eventCounts["grants to waiters"]++
@@ -246,7 +256,7 @@ func (w *referenceModel) checkGrant(r *groupRecord, name lockName, l *lockHistor
 		if !hasLiveLease(home, e.Lease) && !(known.isDecided && w.leaseLifetime(e.Lease).endedAt != 0) {
 			s.reportViolation("%v is granted to lease %s, which has ended", name, e.Lease)
 		}
-	} else if w.appliedCommand.GetAcquire().GetLockGroupDecision() != 0 {
+	} else if !known.isDecided && !w.intentsBeforeEntry[k] {
 		s.eventCounts["grants without a transaction"]++
 		if home := w.stateOwningHash(e.Lease.HomeHash()); home != nil && !home.ListsNamespace(e.Lease, name.namespace) {
 			s.reportViolation("R22: %v is granted to %s, and its home group will not release it when the lease ends", name, e.Lease)

@@ -46,6 +46,10 @@ type referenceModel struct {
 	frozenByEntry *lease.State
 	// appliedCommand is the command of the entry that is being applied.
 	appliedCommand *leasepb.Command
+	// intentsBeforeEntry are the intents that the group had before that entry.
+	intentsBeforeEntry map[grantKey]bool
+	// lastDisturbedAt is when a fault was last seen that can delay a leader or hide a closed connection from it.
+	lastDisturbedAt time.Duration
 	// newestNodeID is the greatest raft id that a node was given.
 	newestNodeID consensus.NodeID
 	// lastMoveStepAt is when a group last applied a step of a move.
@@ -296,7 +300,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	if c := cmd.GetEndLease(); c != nil && c.Forced {
 		w.noteForcedEnd(r, c)
 	}
-	w.appliedCommand = cmd
+	w.appliedCommand, w.intentsBeforeEntry = cmd, intentsOf(r.fullState)
 	move := moveOfCommand(cmd)
 	pending := make(map[lease.TransactionID]*lease.Transaction)
 	for n := range r.fullState.Transactions {

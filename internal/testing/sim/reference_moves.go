@@ -166,9 +166,17 @@ func (w *referenceModel) stateOwningHash(hash uint64) *lease.State {
 
 // activeStateOf returns the state of the group that owns a hash, nil if none does.
 func (w *referenceModel) activeStateOf(hash uint64) *lease.State {
+	if r := w.groupOwning(hash); r != nil {
+		return r.fullState
+	}
+	return nil
+}
+
+// groupOwning returns the group that owns a hash, nil if none does.
+func (w *referenceModel) groupOwning(hash uint64) *groupRecord {
 	for _, r := range w.groupRecords {
 		if r.fullState.OwnsHash(hash) {
-			return r.fullState
+			return r
 		}
 	}
 	return nil

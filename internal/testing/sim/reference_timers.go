@@ -79,5 +79,6 @@ func (w *referenceModel) checkAllTimers() {
 	for id, tm := range w.runningTimers {
 		w.checkTimer(id, tm)
 	}
+	w.checkAllWaits()
 	w.sim.scheduleAfter(timerCheckInterval, w.checkAllTimers)
 }
