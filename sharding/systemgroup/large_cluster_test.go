@@ -55,7 +55,7 @@ func TestModelIsSlowerThanTheSimulator(t *testing.T) {
 	for _, size := range []struct {
 		nodes, groups int
 		atLeast       time.Duration
-	}{{6, 6, 6 * time.Second}, {12, 48, 15 * time.Second}} {
+	}{{6, 6, 9 * time.Second}, {12, 48, 20 * time.Second}} {
 		took := newTimedRealm(t, slowDatacenter, size.groups, 3).grow(size.nodes, 0, time.Minute)
 		t.Logf("3 to %d nodes with %d groups: %v", size.nodes, size.groups, took)
 		if took < size.atLeast {

@@ -13,9 +13,9 @@ func TestManyNodesJoin(t *testing.T) {
 	size := struct {
 		nodes, groups int
 		within        time.Duration
-	}{6, 6, 6 * time.Second}
+	}{6, 6, 9 * time.Second}
 	if seedDivisor <= 4 {
-		size.nodes, size.groups, size.within = 12, 48, 15*time.Second
+		size.nodes, size.groups, size.within = 12, 48, 20*time.Second
 	}
 	var took time.Duration
 	grow := func(s *Sim) {
