@@ -130,7 +130,20 @@ func startLoad(c *cluster) *load {
 func (l *load) acquireAndRelease(random *rand.Rand) {
 	i := random.IntN(len(l.locks))
 	path, lock := lockPath(fmt.Sprint("load-", i), "x"), &l.locks[i]
-	grant, _ := l.send(random, post(path+"/acquire", object{"ttl": "10m", "wait": "1m"}))
+	acquire := withRandomKey(random, post(path+"/acquire", object{"ttl": "10m", "wait": "1m"}))
+	hasOwnLease := random.IntN(2) == 0
+	if hasOwnLease { // in the namespace default, so that most locks are in another group
+		created, _ := l.send(random, withRandomKey(random, post("/v1/leases", object{"ttl": "10m"})))
+		if created.StatusCode/100 != 2 {
+			l.t.Errorf("create a lease: %+v", created)
+			return
+		}
+		acquire.Body = object{"lease": created.StringField("lease"), "wait": "1m"}
+		if random.IntN(2) == 0 {
+			acquire.IdempotencyKey = ""
+		}
+	}
+	grant, _ := l.send(random, acquire)
 	if grant.StatusCode != 200 {
 		l.t.Errorf("%s: acquire: %+v", path, grant)
 		return
@@ -145,20 +158,32 @@ func (l *load) acquireAndRelease(random *rand.Rand) {
 	time.Sleep(time.Millisecond) // gives a second holder the time to show
 	lock.holders.Add(-1)
 	release := post(path+"/release", object{"lease": grant.StringField("lease"), "token": token})
-	response, wasRetried := l.send(random, release)
+	if hasOwnLease {
+		release = remove("/v1/leases/" + grant.StringField("lease"))
+	}
+	response, wasRetried := l.send(random, withRandomKey(random, release))
 	if isReleased := response.StatusCode == 200 || wasRetried && response.StatusCode == 404; !isReleased {
 		l.t.Errorf("%s: release of token %d: %+v", path, token, response)
 	}
 	l.pairs.Add(1)
 }
 
-// send sends a request to random nodes with the same key, until the response allows no retry.
-func (l *load) send(random *rand.Rand, r client.Request) (response proc.Response, wasRetried bool) {
+func withRandomKey(random *rand.Rand, r client.Request) client.Request {
 	r.IdempotencyKey = fmt.Sprint("load-", random.Uint64())
+	return r
+}
+
+func (l *load) send(random *rand.Rand, r client.Request) (response proc.Response, wasRetried bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	return sendToAny(ctx, random, l.urls, r)
+}
+
+// sendToAny sends a request to random nodes, until the response allows no retry.
+func sendToAny(ctx context.Context, random *rand.Rand, urls []string, r client.Request,
+) (response proc.Response, wasRetried bool) {
 	for ; ; wasRetried = true {
-		response = proc.SendAs(ctx, "", l.urls[random.IntN(len(l.urls))], r)
+		response = proc.SendAs(ctx, "", urls[random.IntN(len(urls))], r)
 		mayRetry := response.Err != nil || response.StatusCode == 503 || response.StatusCode == 504
 		if !mayRetry || ctx.Err() != nil {
 			return response, wasRetried
