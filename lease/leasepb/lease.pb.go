@@ -4749,10 +4749,11 @@ type Result struct {
 	IsLeaseRemote bool `protobuf:"varint,36,opt,name=is_lease_remote,json=isLeaseRemote,proto3" json:"is_lease_remote,omitempty"`
 	// ConfirmLeaseQuery: the lease lists one of the locks without a token as lost.
 	HasLostLock bool `protobuf:"varint,37,opt,name=has_lost_lock,json=hasLostLock,proto3" json:"has_lost_lock,omitempty"`
-	// Set by the leader with is_lease_remote: it has applied a ForceRelease shortly before.
-	FollowsForcedRelease bool `protobuf:"varint,38,opt,name=follows_forced_release,json=followsForcedRelease,proto3" json:"follows_forced_release,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Set by the leader with is_lease_remote: for how many microseconds, at least, none of the locks had
+	// changed before this entry. 0 for an acquire that has waited.
+	UnchangedUs   int64 `protobuf:"varint,38,opt,name=unchanged_us,json=unchangedUs,proto3" json:"unchanged_us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
@@ -5044,11 +5045,11 @@ func (x *Result) GetHasLostLock() bool {
 	return false
 }
 
-func (x *Result) GetFollowsForcedRelease() bool {
+func (x *Result) GetUnchangedUs() int64 {
 	if x != nil {
-		return x.FollowsForcedRelease
+		return x.UnchangedUs
 	}
-	return false
+	return 0
 }
 
 // Grant describes a holder that was added or removed.
@@ -6163,7 +6164,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xf5\v\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xe2\v\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -6207,8 +6208,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x06ticket\x18\" \x01(\x04R\x06ticket\x12@\n" +
 	"\fregistration\x18# \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12&\n" +
 	"\x0fis_lease_remote\x18$ \x01(\bR\risLeaseRemote\x12\"\n" +
-	"\rhas_lost_lock\x18% \x01(\bR\vhasLostLock\x124\n" +
-	"\x16follows_forced_release\x18& \x01(\bR\x14followsForcedRelease\"\xdd\x01\n" +
+	"\rhas_lost_lock\x18% \x01(\bR\vhasLostLock\x12!\n" +
+	"\funchanged_us\x18& \x01(\x03R\vunchangedUs\"\xdd\x01\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +

@@ -38,6 +38,7 @@ type shardLeader struct {
 	groupBackup     groupBackup
 	openPromises    []*routing.Promise // and settled ones, until newPromise removes them
 	blockingQueries blockingQueries
+	lockChanges     lockChanges
 }
 
 type delayedTask struct {
@@ -54,6 +55,7 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 		},
 		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
+	l.lockChanges.all = s.requests.Now()
 	l.waiting.leader, l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l, l
 	l.waiting.adoptWaitingAttempts(now)
 	return l
@@ -106,6 +108,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 		l.followMove(now, cmd)
 	}
 	l.wakeChanged(cmd, o)
+	l.lockChanges.noteEntry(l.shard.requests.Now(), cmd, o) // now can be older than the commit
 	l.participant.unusedRemoteNamespaces = append(l.participant.unusedRemoteNamespaces, o.EmptyRemoteLeases...)
 	l.participant.idleLeases.noteIdle(now, o.IdleRemoteLeases)
 	switch o.Result.Code {

@@ -41,7 +41,9 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: time.Second}
 	l := NewProcessLinks(selfBoot, func() time.Duration { return r.now })
 	l.LinkOpened(otherBoot)
-	requests := routing.NewRequests(routing.Config{WallClock: func() time.Time { return rigToday }})
+	requests := routing.NewRequests(routing.Config{
+		Now: func() time.Duration { return r.now }, WallClock: func() time.Time { return rigToday },
+	})
 	r.s = NewShard(1, []*leasepb.HashRange{{First: 0, Last: math.MaxUint64}}, Config{ElectionTimeout: election}, l, requests)
 	requests.AdoptedTopology.Publish(&routing.Topology{ClusterFormat: lease.Format, DataGroups: []*shardpb.Group{{Group: 1}}})
 	r.elect()
