@@ -38,6 +38,9 @@ func (cmd acquire) validate() string {
 	if cmd.LockGroupDecision != 0 && (cmd.OneShot != nil || spansNamespaces(convertAll(cmd.Locks, newRequestedLock))) {
 		return "an acquire for the group of the locks names several namespaces, or has no lease"
 	}
+	if cmd.ForLockGroup && (!IsForOneNamespace(cmd.Acquire) || cmd.LockGroupDecision != 0) {
+		return "an acquire for the group of the locks names several namespaces, or has no lease"
+	}
 	if cmd.OneShot == nil {
 		return ""
 	}
@@ -48,19 +51,22 @@ func (cmd acquire) validate() string {
 }
 
 func (cmd acquire) ownership(s *State) ownership {
-	if cmd.LockGroupDecision != 0 {
+	if cmd.ForLockGroup || cmd.LockGroupDecision != 0 {
 		return s.ownershipOfNamespace(cmd.Locks[0].Namespace)
 	}
 	return s.ownershipOfLease(cmd.Lease)
 }
 
 func (cmd acquire) newKeyRecord() keyRecord {
-	k := newKeyWithLease(replayWhileHeld, cmd.Lease) // wherever the locks are
-	k.attemptID = attemptIDOf(cmd.Attempt)
+	k := newKeyWithLease(replayWhileHeld, cmd.Lease)
+	k.homeHash, k.attemptID = cmd.keyHome(), attemptIDOf(cmd.Attempt)
 	return k
 }
 
 func (cmd acquire) apply(s *State) *leasepb.Result {
+	if cmd.ForLockGroup {
+		return s.acquireInLockGroup(cmd.Acquire)
+	}
 	if cmd.LockGroupDecision != 0 {
 		return s.acquireForRemoteLease(cmd.Acquire)
 	}
@@ -87,7 +93,12 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if r := a.existingRequest; isRepeat && r != nil && r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0 && s.format >= SessionFormat {
 		return s.joinRequest(&a) // also if a later transaction asks for a lock that the lease holds
 	}
-	if l != nil {
+	if cmd.ForLockGroup {
+		isInTransaction := s.overlappingTransaction(l, s.scratch.requestedLocks) != nil
+		if isInTransaction && a.missingCount > 0 && a.existingRequest == nil {
+			return s.refuseBesideTransaction(&a)
+		}
+	} else if l != nil {
 		// A move can bring a held lock, for which the request waits in a transaction, into this group.
 		// A repeat must not get that lock: the transaction would grant it once more after its release.
 		t := s.overlappingTransaction(l, s.scratch.requestedLocks)
@@ -120,7 +131,7 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 		return s.refuseBlocked(blocked)
 	case elsewhere, spansNamespaces(s.scratch.requestedLocks):
 		return s.beginTransaction(&a)
-	case l != nil && l.isRemote:
+	case l != nil && l.isRemote && !cmd.ForLockGroup:
 		return refuseWithoutTransaction()
 	}
 	return s.queueAcquire(&a)
@@ -359,13 +370,24 @@ func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 }
 
 func (a *acquireContext) trackedAttempt() trackedAttempt {
-	return trackedAttempt{attemptID: attemptIDOf(a.cmd.Attempt), sendCount: a.cmd.Attempt.GetSendCount(), waitMillis: a.cmd.WaitMs, keyHash: a.keyHash}
+	w := trackedAttempt{
+		attemptID: attemptIDOf(a.cmd.Attempt), sendCount: a.cmd.Attempt.GetSendCount(), waitMillis: a.cmd.WaitMs,
+		keyHash: a.keyHash, forLockGroup: a.cmd.ForLockGroup,
+	}
+	if w.forLockGroup {
+		w.namespaceHash = HashNamespace(a.cmd.Locks[0].Namespace)
+	}
+	return w
 }
 
 // joinRequest adds an attempt to a queued request of the same lease, or replaces an
 // earlier send of the attempt. An acquire without a wait is refused, and the queued
 // request stays.
 func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
+	if isPrepare := a.transactionID != (TransactionID{}); isPrepare != a.existingRequest.isPrepare() &&
+		s.format >= RegistrationFormat {
+		return s.refuseBesideTransaction(a)
+	}
 	both := *a.existingRequest
 	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, both.anchorLock(), true); refusal != nil {
 		return refusal
@@ -390,8 +412,7 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 	case i >= 0 && w.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
 		return refuseHeld(s.missingLocks())
 	case !sameLocks(p.requestedLocks, s.scratch.requestedLocks):
-		return refuseWith(leasepb.Code_MODE_CONFLICT,
-			"the lease waits for some of these locks in another request; repeat that one, or release them first")
+		return refuseOtherRequest()
 	case i < 0 && len(p.attempts) >= maxAttemptsPerRequest:
 		return refuseWith(leasepb.Code_QUOTA_EXCEEDED, fmt.Sprintf(
 			"%d requests of the lease wait for these locks already; wait for their answers", maxAttemptsPerRequest))
@@ -408,11 +429,16 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 		p.attempts = slices.Concat(p.attempts, trackedAttempts{w})
 		return nil
 	}
-	replaced := p.attempts[i].keyHash
+	replaced := &p.attempts[i]
 	p.attempts = slices.Clone(p.attempts)
 	p.attempts[i] = w
 	s.dropKeyUnlessShared(p.lease, p.attempts, replaced)
 	return nil
+}
+
+func refuseOtherRequest() *leasepb.Result {
+	return refuseWith(leasepb.Code_MODE_CONFLICT,
+		"the lease waits for some of these locks in another request; repeat that one, or release them first")
 }
 
 func (s *State) missingLocks() (missing []lockName) {
@@ -431,8 +457,8 @@ func (s *State) isKeyPendingElsewhere(a *acquireContext, among trackedAttempts) 
 	if a.keyHash == nil {
 		return false
 	}
-	k := s.keyRecord(a.id.HomeHash(), *a.keyHash)
-	return k != nil && !slices.Contains(among.distinctKeys(), *a.keyHash)
+	k := a.trackedAttempt().keyRef(a.id)
+	return s.keyRecord(k.homeHash, k.hash) != nil && !slices.Contains(among.distinctKeys(a.id), k)
 }
 
 func resultQueued(l *lease, attempt *leasepb.Attempt) *leasepb.Result {

@@ -15,7 +15,7 @@ func (s *State) withdrawAttempt(r *queuedRequest, i int, reason string) {
 	left.attempts = slices.Concat(r.attempts[:i], r.attempts[i+1:])
 	s.queuedRequests.Set(&left)
 	s.stopTimer(r.waitTimer(&gone))
-	s.dropKeyUnlessShared(r.lease, left.attempts, gone.keyHash)
+	s.dropKeyUnlessShared(r.lease, left.attempts, &gone)
 	s.addAttemptResult(AttemptResult{
 		Attempt: gone.attemptID, Lease: r.lease,
 		refusalCode: leasepb.Code_LOCK_HELD, cancelReason: reason, blockingLocks: s.blockingLocks(r),
@@ -58,6 +58,9 @@ func (cmd cancel) ownership(s *State) ownership {
 func (cmd cancel) apply(s *State) *leasepb.Result {
 	if cmd.UnclaimedKey != nil {
 		return cmd.cancelUnclaimedKey(s)
+	}
+	if k, found := cmd.recordInLockGroup(s); found {
+		return cmd.cancelNumbered(s, k)
 	}
 	k := newKeyWithLease(replayWhileHeld, cmd.Lease)
 	k.hash = attemptIDOf(cmd.Attempt).sessionKey()
@@ -185,7 +188,7 @@ func (s *State) cancelPending(cmd *leasepb.Cancel) bool {
 			left := *t
 			left.attempts = slices.Concat(t.attempts[:i], t.attempts[i+1:])
 			s.transactions.Set(&left)
-			s.dropKeyUnlessShared(l.id, left.attempts, t.attempts[i].keyHash)
+			s.dropKeyUnlessShared(l.id, left.attempts, &t.attempts[i])
 			s.endAttempt(t, &t.attempts[i], answer)
 		}
 		return true

@@ -36,6 +36,18 @@ type trackedAttempt struct {
 	sendCount  uint64
 	waitMillis int64
 	keyHash    *KeyHash // under which the outcome is remembered, or nil
+	// forLockGroup is that of the acquire. The key is then stored with the namespace of the locks, which has
+	// namespaceHash, and not with the home of the lease.
+	forLockGroup  bool
+	namespaceHash uint64
+}
+
+// keyRef returns where the key of an attempt of a lease is stored. The attempt must have one.
+func (w trackedAttempt) keyRef(of ID) keyRef {
+	if w.forLockGroup {
+		return keyRef{homeHash: w.namespaceHash, hash: *w.keyHash}
+	}
+	return keyRef{homeHash: of.HomeHash(), hash: *w.keyHash}
 }
 
 // hasIdempotencyKey reports whether the key is the client's, who can ask for the grant again.
@@ -63,11 +75,11 @@ func (as trackedAttempts) attemptMessages() []*leasepb.Attempt {
 }
 
 // distinctKeys returns the idempotency keys of the attempts, each once.
-func (as trackedAttempts) distinctKeys() []KeyHash {
-	var keys []KeyHash
-	for i := range as {
-		if k := as[i].keyHash; k != nil && !slices.Contains(keys, *k) {
-			keys = append(keys, *k)
+func (as trackedAttempts) distinctKeys(of ID) []keyRef {
+	var keys []keyRef
+	for _, w := range as {
+		if w.keyHash != nil && !slices.Contains(keys, w.keyRef(of)) {
+			keys = append(keys, w.keyRef(of))
 		}
 	}
 	return keys
@@ -174,6 +186,12 @@ func (r *queuedRequest) waitTimer(w *trackedAttempt) TimerChange {
 
 // isPrepare reports whether the request gets intents instead of holders.
 func (r *queuedRequest) isPrepare() bool { return r.transactionID != (TransactionID{}) }
+
+// isForLockGroup reports whether a request has no record with the home of its lease, so that it can wait in another
+// group than that.
+func (r *queuedRequest) isForLockGroup() bool {
+	return !slices.ContainsFunc(r.attempts, func(w trackedAttempt) bool { return !w.forLockGroup })
+}
 
 func (r *queuedRequest) newQueueEntry(w *requestedLock) *lockEntry {
 	return &lockEntry{
@@ -389,11 +407,12 @@ func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer Attem
 		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.hasIdempotencyKey()
 		a.isRepeated = answer.isRepeated || i != first
 		if w.keyHash != nil {
-			if !slices.Contains(attempts[:i].distinctKeys(), *w.keyHash) {
+			ref := w.keyRef(l.id)
+			if !slices.Contains(attempts[:i].distinctKeys(l.id), ref) {
 				isRepeated := answer.isRepeated || a.isRepeated && s.format >= GraceFormat
-				s.finishKey(l.id, *w.keyHash, answer.grantedEntries, isRepeated)
+				s.finishKey(ref, answer.grantedEntries, isRepeated)
 			}
-			a.newKey = s.newKeyRef(s.keyRecord(l.id.HomeHash(), *w.keyHash))
+			a.newKey = s.newKeyRef(s.keyRecord(ref.homeHash, ref.hash))
 		}
 		s.addAttemptResult(a)
 	}
@@ -413,8 +432,8 @@ func (s *State) cancelRequest(l *lease, r *queuedRequest, reason string, code le
 	s.dequeueRequest(l, r, func(p *lockEntry) {
 		s.recordEvent(leasepb.EventType_EVENT_CANCELLED, p, reason)
 	})
-	for _, k := range r.attempts.distinctKeys() {
-		s.dropPendingKey(l.id, k)
+	for _, k := range r.attempts.distinctKeys(l.id) {
+		s.dropPendingKey(k)
 	}
 	for i := range r.attempts {
 		s.addAttemptResult(AttemptResult{
@@ -434,9 +453,9 @@ func (s *State) endRequest(r *queuedRequest, reason string, code leasepb.Code) {
 
 // dropKeyUnlessShared deletes the pending key of an attempt that was removed, unless one
 // of the remaining attempts has the same key.
-func (s *State) dropKeyUnlessShared(of ID, left trackedAttempts, k *KeyHash) {
-	if k != nil && !slices.Contains(left.distinctKeys(), *k) {
-		s.dropPendingKey(of, *k)
+func (s *State) dropKeyUnlessShared(of ID, left trackedAttempts, gone *trackedAttempt) {
+	if gone.keyHash != nil && !slices.Contains(left.distinctKeys(of), gone.keyRef(of)) {
+		s.dropPendingKey(gone.keyRef(of))
 	}
 }
 

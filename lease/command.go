@@ -113,6 +113,10 @@ func operationOf(cmd *leasepb.Command) operation {
 		return endLostLeases{op.EndLostLeases}
 	case *leasepb.Command_CheckpointTimers:
 		return checkpointTimers{op.CheckpointTimers}
+	case *leasepb.Command_Register:
+		return register{op.Register}
+	case *leasepb.Command_ForgetLostLocks:
+		return forgetLostLocks{op.ForgetLostLocks}
 	case *leasepb.Command_RemoveIdleLeases:
 		return removeIdleLeases{op.RemoveIdleLeases}
 	}

@@ -23,6 +23,7 @@ func TestResultError(t *testing.T) {
 		leasepb.Code_WRONG_GROUP:          ErrWrongGroup,
 		leasepb.Code_SPANS_GROUPS:         ErrRefused,
 		leasepb.Code_NEEDS_TRANSACTION:    ErrRefused,
+		leasepb.Code_NEEDS_REGISTRATION:   ErrRefused,
 		leasepb.Code_DROPPED:              ErrRefused,
 		leasepb.Code_INVALID:              ErrRefused,
 		leasepb.Code_RESERVED:             ErrReserved,

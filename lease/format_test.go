@@ -116,6 +116,11 @@ func writeFormat(t *testing.T) {
 		"acquire jobs/n u1 wait=9s attempt=1/40",
 		"acquire jobs/n u1 wait=9s attempt=1/41 owner=eve meta=3",
 		"acquire jobs/u2,far/u2 u1 wait=9s attempt=1/42 owner=ann meta=4",
+		// A registered lease that waits with a key, an invalid ticket, and a registration in the home group.
+		"acquire jobs/n g1 ns=far here ticket=900 number=7 of=ann wait=9s attempt=1/50 key=k50",
+		"drop jobs g2 ns=far",
+		"register far p1 ticket=3",
+		"regained jobs/p1 p1 token=900",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.

@@ -91,6 +91,12 @@ type lease struct {
 	// staysIdle is set for a remote lease that keeps its record here without any lock, until
 	// RemoveIdleLeases removes it.
 	staysIdle bool
+	// isRegistered is set for a remote lease that knows its owner and keysAreWithLocks. It is then registered for
+	// the namespaces that it lists (lease_register.go).
+	isRegistered bool
+	// keysAreWithLocks is set if the lease was created under RegistrationFormat or later, so that none of its
+	// acquires for one namespace has a key or a transaction in the home group.
+	keysAreWithLocks bool
 	// remoteNamespaces are the namespaces of other groups in which the lease may hold
 	// locks (R11). For a remote lease, they are the namespaces of this group in which it
 	// was granted locks.
@@ -224,6 +230,8 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 		lockDelayMillis: of.GetLockDelayMs(),
 		metadata:        newMetadataPairs(of.GetMetadata()),
 		generation:      s.generation,
+
+		keysAreWithLocks: s.format >= RegistrationFormat,
 	}
 	s.derived.recordBytes += l.sizeBytes()
 	s.derived.leasesByMaker.add(l.madeBy, 1)

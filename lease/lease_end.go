@@ -231,7 +231,7 @@ func (e *endedLease) endCause() endCause {
 // reportFullyReleased reports that an ended lease has no locks left in any group.
 func (s *State) reportFullyReleased(e *endedLease) {
 	if e.keyHash != nil {
-		s.finishKey(e.id, *e.keyHash, e.releasedEntries, false)
+		s.finishKey(keyRef{homeHash: e.id.HomeHash(), hash: *e.keyHash}, e.releasedEntries, false)
 	}
 	s.outcome.FullyReleasedLeases = append(s.outcome.FullyReleasedLeases, FullyReleasedLease{Lease: e.id, Result: resultReleased(e.releasedEntries)})
 }

@@ -10,7 +10,8 @@ import "lockd/lease/leasepb"
 // which clients of every release treat as the loss of all their locks. To everybody else it is a silent lease: it
 // keeps its locks until it expires, because its holder may not have noticed yet. Releases work as usual.
 //
-// Only the record in the home group is marked. That is enough, because every acquire passes through that group.
+// Only the record in the home group is marked. That is enough: a restore leaves no lease registered in another
+// group, and the home group refuses to register or confirm a fenced one (R29).
 
 // fenceFormat is the first format with fenced leases.
 const fenceFormat = 6

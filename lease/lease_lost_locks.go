@@ -24,6 +24,9 @@ func (s *State) noteLostLock(l *lease, lost lostLock) {
 	if slices.Contains(l.lostLocks, lost) || s.followsOldRule(oldUnreportedLosses) {
 		return
 	}
+	if s.format >= RegistrationFormat && l.lostToken(lost.lock) > lost.token {
+		return // a late note must not hide a later loss from ForgetLostLocks
+	}
 	s.forgetLostLock(l, lost.lock, math.MaxUint64)
 	kept := l.lostLocks[max(0, len(l.lostLocks)+1-maxLostLocks):]
 	s.derived.lostLockCount += len(kept) + 1 - len(l.lostLocks)
@@ -38,6 +41,37 @@ func (s *State) forgetLostLock(l *lease, lock lockName, token uint64) {
 		l.lostLocks = slices.Delete(slices.Clone(l.lostLocks), i, i+1)
 		s.derived.lostLockCount--
 	}
+}
+
+// lostToken returns the token under which the lease has lost a lock, or 0.
+func (l *lease) lostToken(lock lockName) uint64 {
+	if i := slices.IndexFunc(l.lostLocks, func(o lostLock) bool { return o.lock == lock }); i >= 0 {
+		return l.lostLocks[i].token
+	}
+	return 0
+}
+
+// forgetLostLocks removes locks from the lost ones, because another group has granted them again. A loss of these
+// grants may have been noted since the command was proposed, and stays.
+type forgetLostLocks struct{ *leasepb.ForgetLostLocks }
+
+func (cmd forgetLostLocks) validate() string {
+	if !isValidLeaseID(cmd.GetLease()) {
+		return "malformed lease id"
+	}
+	return ""
+}
+
+func (cmd forgetLostLocks) ownership(s *State) ownership { return s.ownershipOfLease(cmd.Lease) }
+
+func (cmd forgetLostLocks) apply(s *State) *leasepb.Result {
+	if l := s.liveLease(IDFromBytes(cmd.Lease)); l != nil {
+		l = s.mutableLease(l)
+		for _, g := range cmd.Grants {
+			s.forgetLostLock(l, lockName{namespace: g.GetNamespace(), lock: g.GetLock()}, g.GetToken())
+		}
+	}
+	return &leasepb.Result{}
 }
 
 // noteLostLocks records locks that another group is about to take from leases with
@@ -107,6 +141,7 @@ func (cmd endLostLeases) validate() string {
 
 func (cmd endLostLeases) apply(s *State) *leasepb.Result {
 	lost := newHashRanges(cmd.Ranges)
+	s.invalidateAllTickets() // no Drop will come from the lost group
 	// The votes that pending transactions got in the lost namespaces do not count any more.
 	s.abortTransactions(slices.DeleteFunc(s.transactions.Items(), func(t *transaction) bool {
 		return !t.isPending() || !slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return lost.containsHash(HashNamespace(w.lock.namespace)) })

@@ -69,6 +69,7 @@ func (s *State) removeRegistration(id ID, namespace string) {
 	if l := s.leaseRecord(id); l != nil && l.isRemote && l.listsNamespace(namespace) {
 		s.unlistNamespace(s.mutableLease(l), namespace)
 	}
+	s.invalidateTickets(id, namespace)
 }
 
 func (s *State) removeUnusedRemoteLease(id ID) {

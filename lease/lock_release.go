@@ -122,7 +122,7 @@ func (s *State) intentBlockingRelease(l *lease, locks []*leasepb.ReleaseRef) *in
 		if k := s.lockRecord(name); k != nil && k.intent != nil && k.intent.lease == l.id && (r.Token == 0 || r.Token == k.intent.token) {
 			return k.intent
 		}
-		if p := s.lockEntry(l.id, name); p != nil && p.isWaiting() && r.Token == 0 {
+		if p := s.lockEntry(l.id, name); p != nil && s.isQueuedPrepare(p) && r.Token == 0 {
 			return s.queuedPrepare(p)
 		}
 	}
@@ -133,11 +133,15 @@ func (s *State) intentBlockingRelease(l *lease, locks []*leasepb.ReleaseRef) *in
 		return x
 	}
 	for p := range s.lockEntriesOf(l.id, "") {
-		if p.isWaiting() {
+		if s.isQueuedPrepare(p) {
 			return s.queuedPrepare(p)
 		}
 	}
 	return nil
+}
+
+func (s *State) isQueuedPrepare(p *lockEntry) bool {
+	return p.isWaiting() && s.mustQueuedRequest(p.arrivalNumber).isPrepare()
 }
 
 // queuedPrepare returns the intent that a queued Prepare will become.

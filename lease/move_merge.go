@@ -18,6 +18,7 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	s.counter = max(s.counter, in.counter) // S2, R16
 	s.format = max(s.format, in.format)
 	s.raiseIndexes()
+	s.invalidateAllTickets() // the home groups may have unlisted namespaces without a removal in this group
 	s.activeRanges = s.activeRanges.withRanges(in.activeRanges)
 	s.outcome.Timers = slices.AppendSeq(s.outcome.Timers, in.Timers)
 	u := &moveMerge{groupState: s, mergedState: in}
@@ -114,6 +115,7 @@ func (u *moveMerge) mergeLeases() {
 			own = s.mutableLease(own)
 			own.uses = own.uses.plus(l.uses)
 			own.staysIdle = own.staysIdle || l.staysIdle
+			own.copyRegistration(l)
 			for f := range l.remoteNamespaces.all {
 				s.listNamespace(own, f.namespace, f.decisionNumber)
 				if f.isClosed && s.format >= SessionFormat { // v0.2.0 opens it again

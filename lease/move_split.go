@@ -43,7 +43,7 @@ func (s *State) freezeRanges(m rangeMove) {
 
 // endWorkAcrossSplit ends the work that a move would divide (R7). It restarts
 // transactions if their home moves, or if they have intents or queue entries on the other
-// side. It cancels requests that would wait on the other side of their lease.
+// side. It cancels requests that would wait on the other side of their lease, unless they can.
 func (s *State) endWorkAcrossSplit(m rangeMove) {
 	moves := m.ranges.containsHash
 	var rounds []TransactionID
@@ -80,7 +80,10 @@ func (s *State) endWorkAcrossSplit(m rangeMove) {
 	}
 	s.restartTransactions(rounds)
 	for _, r := range requests {
-		s.endRequest(r, reasonMoved, leasepb.Code_WRONG_GROUP)
+		// A lease without a running TTL must not list namespaces: no timer would end it.
+		if !r.isForLockGroup() || !s.leaseRecord(r.lease).ttlStarted {
+			s.endRequest(r, reasonMoved, leasepb.Code_WRONG_GROUP)
+		}
 	}
 }
 
@@ -232,6 +235,7 @@ func (c *moveSplit) createRemoteLeases() {
 				c.stayingState.listNamespace(l, namespace, c.decisionNumber)
 			}
 		}
+		goes.copyRegistration(l)
 		goes.staysIdle = c.stayingState.mayStayIdle(l)
 		c.movingState.leases.Set(goes)
 		c.movingState.indexLease(goes, indexed)

@@ -98,9 +98,11 @@ type AttemptResult struct {
 	grantedEntries    []*lockEntry
 	blockingLocks     []lockName
 	hasIdempotencyKey bool
+	isLeaseRemote     bool
 }
 
 func (s *State) addAttemptResult(a AttemptResult) {
+	a.isLeaseRemote = s.format >= RegistrationFormat && !s.OwnsHash(a.Lease.HomeHash())
 	s.outcome.AttemptResults = append(s.outcome.AttemptResults, a)
 }
 
@@ -118,6 +120,12 @@ var cancelledWaitDetails = map[string]string{
 // Result builds the result of the attempt's acquire. Only the node that serves the
 // attempt needs it.
 func (a *AttemptResult) Result() *leasepb.Result {
+	r := a.grantOrRefusal()
+	r.IsLeaseRemote = a.isLeaseRemote
+	return r
+}
+
+func (a *AttemptResult) grantOrRefusal() *leasepb.Result {
 	switch a.refusalCode {
 	case leasepb.Code_OK:
 		r := resultGranted(a.lease, a.grantedEntries)

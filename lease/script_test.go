@@ -188,6 +188,8 @@ func (s *script) command(line string) {
 		v := s.state.Lock(name.namespace, name.lock)
 		s.printf("lock %v: mode=%s limit=%d held=%d queue=%d last=%d index=%d closed=%v\n", name,
 			mode(v.Mode), v.Limit, len(v.Holders), v.QueueLength, v.LastToken, v.Index, v.InLockDelay)
+	case "confirm":
+		s.printConfirmation(line, c)
 	case "values":
 		s.printValues(parseLock(s.t, c.arg(0)).lock)
 	case "lease":
@@ -329,7 +331,7 @@ func (s *script) watchTokens(e Event) {
 }
 
 func (s *script) result(r *leasepb.Result) string {
-	text := strings.ToLower(r.Code.String())
+	text := strings.ToLower(r.Code.String()) + registrationText(r)
 	if len(r.Grants) > 0 {
 		text += " granted=(" + s.grants(r.Grants) + ")"
 	}
@@ -659,7 +661,10 @@ func (s *script) build(c call) *leasepb.Command {
 			a.OneShot = c.newLease()
 		}
 		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
+		s.addressToLockGroup(c, cmd, a)
 		cmd.Op = &leasepb.Command_Acquire{Acquire: a}
+	case "register", "regained":
+		s.buildRegistration(c, cmd)
 	case "release", "release-all":
 		id := s.lease(c)
 		r := &leasepb.Release{Lease: id[:], Multi: c.verb == "release-all", LockDelayMs: c.milliseconds("delay", 0)}
@@ -898,7 +903,7 @@ func parseCall(t *testing.T, line string) call {
 	c := call{t: t, verb: words[0], options: make(map[string]string)}
 	for _, word := range words[1:] {
 		name, value, isOption := strings.Cut(word, "=")
-		if isOption || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged", "stays", "numbered"}, word) {
+		if isOption || word == "here" || word == "brief" || word == "old" || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged", "stays", "numbered"}, word) {
 			c.options[name] = value
 		} else {
 			c.args = append(c.args, word)

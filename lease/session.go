@@ -84,6 +84,12 @@ type keyRecord struct {
 	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
 }
 
+// keyRef identifies a keyRecord.
+type keyRef struct {
+	homeHash uint64
+	hash     KeyHash
+}
+
 func (k *keyRecord) isNumbered() bool { return k.sendCount > 0 }
 
 // lessKeyRecord sorts by home first, so that the keys of a hash range are adjacent.
@@ -177,6 +183,9 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	}
 	if !s.noteSend(first.homeHash) {
 		return refuseLateSend()
+	}
+	if a, ok := op.(acquire); ok {
+		key = a.scopedKey(key)
 	}
 	first.hash, first.bodyHash = s.keyHashes(first.homeHash, key)
 	k := s.keyRecord(first.homeHash, first.hash)
@@ -296,7 +305,7 @@ func (s *State) repeatCommand(op operation, k *keyRecord) *leasepb.Result {
 
 // isKeyReused reports whether another attempt brought the idempotency key of this one.
 func (s *State) isKeyReused(of ID, w *trackedAttempt) bool {
-	return w.keyHash != nil && s.isKeyOfOther(s.keyRecord(of.HomeHash(), *w.keyHash), w.attemptID)
+	return w.keyHash != nil && s.isKeyOfOther(s.keyRecord(w.keyRef(of).homeHash, *w.keyHash), w.attemptID)
 }
 
 // isKeyOfOther reports whether another attempt than a has brought a key.
@@ -423,12 +432,11 @@ func (s *State) voidRequest(k keyRecord) {
 	s.rememberKey(&k)
 }
 
-// finishKey turns a pending key into a remembered one. The key is stored with the home of
-// the lease.
-func (s *State) finishKey(of ID, hash KeyHash, granted []*lockEntry, isRepeated bool) {
-	k := s.keyRecord(of.HomeHash(), hash)
+// finishKey turns a pending key into a remembered one.
+func (s *State) finishKey(ref keyRef, granted []*lockEntry, isRepeated bool) {
+	k := s.keyRecord(ref.homeHash, ref.hash)
 	if k == nil || !k.isPending {
-		s.panicInconsistent("idempotency key %v is not pending", hash)
+		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
 	}
 	done := *k
 	done.isPending = false
@@ -436,10 +444,10 @@ func (s *State) finishKey(of ID, hash KeyHash, granted []*lockEntry, isRepeated 
 	s.rememberKey(&done)
 }
 
-func (s *State) dropPendingKey(of ID, hash KeyHash) {
-	k := s.keyRecord(of.HomeHash(), hash)
+func (s *State) dropPendingKey(ref keyRef) {
+	k := s.keyRecord(ref.homeHash, ref.hash)
 	if k == nil {
-		s.panicInconsistent("idempotency key %v is not pending", hash)
+		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
 	}
 	s.deleteKeyRecord(k)
 	s.voidEarlierSends(k)
@@ -456,23 +464,28 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 		return result
 	}
 	l := s.liveLease(k.lease)
-	if l == nil {
-		return refuseLeaseNotFound()
+	if l == nil && !s.OwnsHash(k.lease.HomeHash()) && s.format >= RegistrationFormat {
+		return refuseReleasedSince() // only the home group knows whether the lease is alive
 	}
-	if l.isFenced {
-		return refuseFenced()
+	if refusal := refuseEndedOrFenced(l); refusal != nil {
+		return refusal
 	}
 	elsewhere := false
 	for _, granted := range k.lockEntries {
 		isRemote := l.listsNamespace(granted.lock.namespace) && !s.ownsNamespace(granted.lock.namespace) // the group of the lock checks it
 		elsewhere = elsewhere || isRemote
 		if k.isVoid || !isRemote && !s.isStillHeld(granted) {
-			return refuseWith(leasepb.Code_NOT_HOLDER, "what the first request was granted has been released since; use a new idempotency key")
+			return refuseReleasedSince()
 		}
 	}
 	result := resultGranted(l, k.lockEntries)
 	result.Replayed, result.Repeated = elsewhere, k.isRepeated
 	return result
+}
+
+func refuseReleasedSince() *leasepb.Result {
+	return refuseWith(leasepb.Code_NOT_HOLDER,
+		"what the first request was granted has been released since; use a new idempotency key")
 }
 
 // forgetKeys deletes keys when their retention has ended on the leader's clock.

@@ -32,6 +32,7 @@ const (
 	recordIndexes             // since format 2
 	recordPartlyReleasedLease // since format 2
 	recordLostLock            // since format 3
+	recordTickets             // since format 6
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -51,7 +52,10 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 		c.endRecord()
 	}
 	if c.hasRecord(recordIndexes, s.lockIndexes.least != 0 || s.lockIndexes.removed != nil) {
-		s.codeIndexes(c)
+		codeSlots(c, &s.lockIndexes.least, &s.lockIndexes.removed, removedIndexSlots)
+	}
+	if c.hasRecord(recordTickets, s.tickets.least != 0 || s.tickets.bySlot != nil) {
+		codeSlots(c, &s.tickets.least, &s.tickets.bySlot, ticketSlots)
 	}
 	codeSlice(c, recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)
 	codeTree(c, recordLease, s.leases, (*lease).code)
@@ -97,27 +101,27 @@ func codePointers[T any](c *snapshotCodec, kind byte, list *[]*T, code func(*T, 
 	codeSlice(c, kind, list, func(record **T, c *snapshotCodec) { code(allocated(c, record), c) })
 }
 
-// codeIndexes writes or reads the indexes of the locks that have no record.
-func (s *replicatedState) codeIndexes(c *snapshotCodec) {
-	codeNumber(c, &s.lockIndexes.least)
-	for i, index := range s.lockIndexes.removed { // none before they are read
-		if slot := uint64(i); index > 0 {
+// codeSlots writes or reads a table of numbers of the counter: one for all slots, and those that are not 0.
+func codeSlots(c *snapshotCodec, least *uint64, table *[]uint64, slotCount uint64) {
+	codeNumber(c, least)
+	for i, number := range *table { // none before they are read
+		if slot := uint64(i); number > 0 {
 			codeNumber(c, &slot)
-			codeNumber(c, &index)
+			codeNumber(c, &number)
 		}
 	}
 	for c.isReading && len(c.fields) > 0 {
-		var slot, index uint64
+		var slot, number uint64
 		codeNumber(c, &slot)
-		codeNumber(c, &index)
-		if slot >= removedIndexSlots || index == 0 {
-			c.failCorrupt("the index %d of a removed lock in slot %d", index, slot)
+		codeNumber(c, &number)
+		if slot >= slotCount || number == 0 {
+			c.failCorrupt("the number %d in slot %d", number, slot)
 			return
 		}
-		if s.lockIndexes.removed == nil {
-			s.lockIndexes.removed = make([]uint64, removedIndexSlots)
+		if *table == nil {
+			*table = make([]uint64, slotCount)
 		}
-		s.lockIndexes.removed[slot] = index
+		(*table)[slot] = number
 	}
 	c.endRecord()
 }
@@ -140,7 +144,7 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeSharedText(&l.owner)
 	codeNumber(c, &l.ttlMillis)
 	codeNumber(c, &l.lockDelayMillis)
-	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced)
+	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced, &l.isRegistered, &l.keysAreWithLocks)
 	codeList(c, &l.metadata, (*metadataPair).code)
 	l.remoteNamespaces.code(c, (*remoteNamespace).code)
 	if c.format >= 3 {
@@ -299,7 +303,10 @@ func (w *trackedAttempt) code(c *snapshotCodec) {
 	w.codeID(c)
 	codeNumber(c, &w.waitMillis)
 	hasKey := w.keyHash != nil
-	c.codeFlags(&hasKey)
+	c.codeFlags(&hasKey, &w.forLockGroup) // The last is set from format 6 on.
+	if w.forLockGroup {
+		codeNumber(c, &w.namespaceHash)
+	}
 	if hasKey {
 		c.codeBytes(allocated(c, &w.keyHash)[:])
 	}

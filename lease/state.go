@@ -39,6 +39,7 @@ type replicatedState struct {
 	// It never goes back.
 	counter     uint64
 	lockIndexes lockIndexes
+	tickets     ticketBounds
 	// lastArrivalNumber is the arrival number of the last request that was queued.
 	lastArrivalNumber uint64
 
@@ -150,6 +151,9 @@ type Outcome struct {
 func (s *State) Apply(index, term uint64, cmd *leasepb.Command) Outcome {
 	s.beginEntry(index, cmd)
 	s.outcome.Result = s.applyOperation(term, cmd)
+	if a := cmd.GetAcquire(); a.GetForLockGroup() {
+		s.outcome.Result.IsLeaseRemote = !s.OwnsHash(IDFromBytes(a.Lease).HomeHash())
+	}
 	s.endEntry()
 	return s.outcome
 }

@@ -49,6 +49,9 @@ func (s *State) checkRecords() error {
 	c.require(s.scratch.hasNoBudget || s.scratch.touchedRecords <= s.recordBudget+maxBudgetOverrun, "the last log entry touched %d records, more than its budget", s.scratch.touchedRecords)
 	c.require(s.lockIndexes.least <= s.counter && !slices.ContainsFunc(s.lockIndexes.removed, func(index uint64) bool { return index > s.counter }),
 		"the index of a removed lock is above the counter")
+	isUnreachable := func(ticket uint64) bool { return ticket > s.counter+1 }
+	c.require(!isUnreachable(s.tickets.least) && !slices.ContainsFunc(s.tickets.bySlot, isUnreachable),
+		"the next ticket would be invalid")
 	checkAll(s.leases, c.checkLease)
 	checkAll(s.locks, c.checkLock)
 	checkAll(s.queuedRequests, c.checkRequest)
@@ -102,7 +105,7 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(s.ownsNamespace(f.namespace) == l.isRemote, "lease %v: namespace %s is on the wrong list of namespaces", l.id, f.namespace)
 		c.require(!l.isRemote || l.staysIdle || s.usesNamespace(l, f.namespace), "remote lease %v has no locks in namespace %s", l.id, f.namespace)
 	}
-	c.require(l.isRemote || !l.staysIdle, "lease %v has its home here, and a flag of remote leases", l.id)
+	c.require(l.isRemote || !l.staysIdle && !l.isRegistered, "lease %v has its home here, and a flag of remote leases", l.id)
 	c.require(!l.isFenced || !l.isRemote, "remote lease %v is fenced", l.id)
 	if l.isRemote {
 		c.require(uses.total() > 0 || l.staysIdle && l.remoteNamespaces.len() > 0, "remote lease %v has no locks", l.id)
@@ -226,7 +229,7 @@ func (c *stateChecker) checkRequest(r *queuedRequest) {
 	c.checkAttempts(&r.pendingAcquire, 1, ok)
 	switch home := s.OwnsHash(r.lease.HomeHash()); {
 	case r.transactionID == TransactionID{}:
-		ok(home, "its lease does not have its home in this group")
+		ok(home || r.isForLockGroup(), "its lease does not have its home in this group")
 	case home:
 		t := s.transaction(r.transactionID)
 		ok(t != nil && t.isPending() && t.lease == r.lease && t.includesLock(r.anchorLock()), "its transaction is not pending")
@@ -238,11 +241,13 @@ func (c *stateChecker) checkAttempts(p *pendingAcquire, leastWaitMillis int64, o
 		"has too many locks or attempts, or none")
 	for i, w := range p.attempts {
 		ok(p.attempts.indexOfAttempt(w.attemptID) == i, "has the same attempt twice")
+		ok(!w.forLockGroup || len(p.requestedLocks) > 0 && !spansNamespaces(p.requestedLocks) &&
+			w.namespaceHash == HashNamespace(p.requestedLocks[0].lock.namespace), "an attempt belongs to another namespace")
 		ok(w.waitMillis >= leastWaitMillis && w.waitMillis <= maxDurationMillis, "the wait of an attempt is out of range")
 	}
-	for _, hash := range p.attempts.distinctKeys() {
+	for _, ref := range p.attempts.distinctKeys(p.lease) {
 		c.pendingKeyCount++
-		k := c.state.keyRecord(p.lease.HomeHash(), hash)
+		k := c.state.keyRecord(ref.homeHash, ref.hash)
 		ok(k != nil && k.isPending && k.replayRule == replayWhileHeld && k.lease == p.lease, "its idempotency key is not pending")
 	}
 }
@@ -261,6 +266,8 @@ func (c *stateChecker) checkTransaction(t *transaction) {
 	l := s.leaseRecord(t.lease)
 	ok(l != nil && slices.Contains(l.pendingTransactions, t.number), "is not listed by its lease")
 	ok(len(t.unacknowledged) == 0, "is pending, and its record is malformed")
+	ok(!slices.ContainsFunc(t.attempts, func(w trackedAttempt) bool { return w.forLockGroup }),
+		"has an attempt that the group of the locks must decide")
 	c.checkAttempts(&t.pendingAcquire, 0, ok)
 }
 

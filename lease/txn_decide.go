@@ -85,7 +85,7 @@ func (s *State) endTryLocks(t *transaction, answer AttemptResult) trackedAttempt
 	for i := range t.attempts {
 		if w := &t.attempts[i]; w.waitMillis == 0 {
 			s.endAttempt(t, w, answer)
-			s.dropKeyUnlessShared(t.lease, left, w.keyHash)
+			s.dropKeyUnlessShared(t.lease, left, w)
 		}
 	}
 	return left
@@ -165,8 +165,8 @@ func (s *State) abortTransaction(l *lease, t *transaction, answer AttemptResult)
 	for i := range t.attempts {
 		s.endAttempt(t, &t.attempts[i], answer)
 	}
-	for _, k := range t.attempts.distinctKeys() {
-		s.dropPendingKey(l.id, k)
+	for _, k := range t.attempts.distinctKeys(l.id) {
+		s.dropPendingKey(k)
 	}
 }
 

@@ -183,6 +183,17 @@ func (s *State) RemoteLease(id ID, namespace string) (held []*leasepb.Grant, int
 	return held, intents
 }
 
+// RemoteWaits returns the locks for which a lease waits in a namespace, in order. It leaves out transactions, which
+// the home group lists.
+func (s *State) RemoteWaits(id ID, namespace string) (waiting []*leasepb.Grant) {
+	for p := range s.lockEntriesOf(id, namespace) {
+		if p.isWaiting() && !s.isQueuedPrepare(p) {
+			waiting = append(waiting, p.grantMessage())
+		}
+	}
+	return waiting
+}
+
 func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 	v := &leasepb.LeaseView{
 		Lease:       l.id[:],

@@ -145,6 +145,7 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 			return nil, fmt.Errorf("read the lease's locks in group %d: %w", s.group, errs[i])
 		}
 		s.of.Locks = append(s.of.Locks, s.answer.GetLocks()...)
+		s.of.Waiting = append(s.of.Waiting, s.answer.GetWaiting()...)
 	}
 	errs = mapParallel(leases, func(v *leasepb.LeaseView) (err error) {
 		if len(v.RemoteNamespaces) > 0 {
@@ -159,9 +160,11 @@ func (r *Router) addRemoteLocks(ctx context.Context, ring *ring.Ring, leases []*
 		case errs[i] != nil:
 			return nil, errs[i]
 		case len(v.RemoteNamespaces) > 0:
-			slices.SortFunc(v.Locks, func(a, b *leasepb.Grant) int {
+			byName := func(a, b *leasepb.Grant) int {
 				return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Lock, b.Lock))
-			})
+			}
+			slices.SortFunc(v.Locks, byName)
+			slices.SortFunc(v.Waiting, byName)
 		}
 		alive = append(alive, v)
 	}

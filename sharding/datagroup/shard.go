@@ -224,6 +224,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		return s.listWaits(now, q)
 	case *shardpb.AcquireQuery:
 		return s.leader.coordinator.acquireDirectly(q)
+	case *shardpb.ConfirmLeaseQuery:
+		return s.leader.confirmLease(now, q)
 	case *shardpb.TransactionQuery:
 		return s.leader.coordinator.answerStatusQuery(q)
 	case *shardpb.RemoteLeaseQuery:

@@ -33,7 +33,7 @@ func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 	})
 }
 
-// readRemoteLease returns the locks that a remote lease holds in some namespaces.
+// readRemoteLease returns the locks that a remote lease holds or waits for in some namespaces.
 func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) queryReply {
 	id := lease.IDFromBytes(q.Lease)
 	return s.leader.participant.readResolved(now, func(time.Duration) (queryReply, []lease.Intent) {
@@ -45,6 +45,7 @@ func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) 
 		for _, n := range q.Namespaces {
 			held, intents := s.State.RemoteLease(id, n)
 			v.Locks, met = append(v.Locks, held...), append(met, intents...)
+			v.Waiting = append(v.Waiting, s.State.RemoteWaits(id, n)...)
 		}
 		return queryReply{message: v}, met
 	})
