@@ -343,64 +343,6 @@ func (a *acquisition) newLock(answer acquireAnswer, now time.Duration) *Lock {
 }
 
 const (
-	// cleanupTimeout bounds the search for a grant that came too late. Such a lock is
-	// free again after its TTL in any case.
-	cleanupTimeout = 5 * time.Second
-	// rejoinTimeout is how long a repeated request may take that should be answered
-	// at once.
-	rejoinTimeout = 250 * time.Millisecond
-	// placeTimeout is longer than a cluster keeps the place of a client that has
-	// disconnected.
-	placeTimeout = 1500 * time.Millisecond
-)
-
-// giveUp ends the requests and returns err. The locks may be granted at this very
-// moment. So the client asks once more under the key, in the background, and releases
-// the locks that it gets.
-func (a *acquisition) giveUp(err error) error {
-	a.cancelRequests()
-	if !a.wasReached && len(a.openNodes) == 0 {
-		return err // no node knows the key
-	}
-	a.client.cleanups.Go(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.callerCtx), cleanupTimeout)
-		defer cancel()
-		grant, err := a.findLateGrant(ctx)
-		if err == nil {
-			_ = a.client.release(ctx, a.names, grant.Lease, 0) // the lease ends by itself
-		}
-	})
-	return err
-}
-
-// findLateGrant asks for the locks without waiting. A refusal proves that the key has
-// no grant: else the answer would be that the key belongs to another request, as the
-// wait differs. Then the original request is repeated, which brings the grant.
-func (a *acquisition) findLateGrant(ctx context.Context) (*api.Grant, error) {
-	withoutWait, original := a.acquireRequest(0), a.acquireRequest(a.plan.requestWait)
-	for failures := 1; ; failures++ {
-		grant := &api.Grant{}
-		_, err := a.client.send(ctx, withoutWait, callTimeout, grant)
-		if codeOf(err) == api.IdempotencyMismatch {
-			// The request may also wait still: the cluster keeps its place for a moment. So
-			// this one must not wait for long.
-			rejoinCtx, cancel := context.WithCancel(ctx)
-			stop := time.AfterFunc(rejoinTimeout, cancel)
-			_, err = a.client.send(rejoinCtx, original, callTimeout, grant)
-			stop.Stop()
-			cancel()
-			if err != nil {
-				sleep(ctx, placeTimeout)
-			}
-		}
-		if err == nil || !isRetryable(err) || ctx.Err() != nil {
-			return grant, err
-		}
-		sleep(ctx, a.client.pauseAfter(failures, err))
-	}
-}
-
-const (
 	// maxRequestWait is how long one request waits at most. Many proxies end a request
 	// after a minute.
 	maxRequestWait = 50 * time.Second

@@ -313,7 +313,7 @@ func TestLateGrantAnswer(t *testing.T) {
 	})
 }
 
-// The caller gives up while the answer with the grant is on its way.
+// The caller gives up while the answer with the grant is on its way, and the nodes have no withdrawals.
 func TestGivingUpReleasesLateGrant(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -321,6 +321,8 @@ func TestGivingUpReleasesLateGrant(t *testing.T) {
 			switch original := f.sent("acquire")[0]; {
 			case r.isFor("release"):
 				return struct{}{}
+			case r.isWithdrawal():
+				return olderNode
 			case r == original:
 				time.Sleep(time.Second)
 				cancel()
@@ -388,8 +390,8 @@ func TestBoundedWaitWithHangingNode(t *testing.T) {
 					if r.node == "a" {
 						return hang()
 					}
-					if strings.Contains(r.body, `"wait":"0s"`) {
-						return refusedHeld // the search for a late grant
+					if r.isWithdrawal() {
+						return noContent{}
 					}
 					return q.acquire(r)
 				}

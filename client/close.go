@@ -47,8 +47,8 @@ func (g *generation) err(ctx context.Context) error {
 // still held. It cancels their contexts first, and gives the functions of Lead up to the TTL to return, so that the
 // next leader does not start beside them. It cannot wait for the work under other locks.
 //
-// Close also waits for the requests that clean up after cancelled calls. A program that exits right after a cancelled
-// Lock should call Close: otherwise a lock that was just being granted stays closed until its TTL is over. The Client
+// Close also waits until cancelled calls are withdrawn from the cluster. A program that exits right after a cancelled
+// Lock should call Close: otherwise the lock may still be granted, and stays closed until its TTL is over. The Client
 // can be used again.
 func (c *Client) Close() error {
 	closed := c.generation.Swap(newGeneration())

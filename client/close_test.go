@@ -53,6 +53,8 @@ func TestCloseCancelsAWait(t *testing.T) {
 			switch {
 			case r.isFor("release"):
 				return struct{}{}
+			case r.isWithdrawal():
+				return olderNode
 			case strings.Contains(r.body, `"wait":"0s"`):
 				return grantFor(time.Minute)
 			}

@@ -27,6 +27,13 @@ type fakeRequest struct {
 // isFor tells whether the request has the last part of a path, such as "acquire".
 func (r *fakeRequest) isFor(action string) bool { return strings.HasSuffix(r.URL.Path, "/"+action) }
 
+func (r *fakeRequest) isWithdrawal() bool { return r.URL.Query().Get("cancel") == "true" }
+
+// noContent is the answer to a withdrawal, and olderNode that of a node without withdrawals.
+type noContent struct{}
+
+var olderNode = &api.Problem{Status: http.StatusBadRequest, Code: "invalid_request", Field: "cancel"}
+
 // fakeCluster answers requests by a function, on the clock of a synctest bubble. The
 // function may sleep. It returns the answer to encode as JSON: an *api.Problem is a
 // refusal, and an error is a broken connection.
@@ -89,6 +96,8 @@ func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, answer
 	case *api.Problem:
 		status = answer.Status
+	case noContent:
+		return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, nil
 	}
 	raw, err := json.Marshal(answer)
 	if err != nil {

@@ -297,6 +297,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 	if err := checkLockName(r.Lock, resp.StatusCode, raw); err != nil {
 		return resp.StatusCode, err
 	}
+	if resp.StatusCode == http.StatusNoContent {
+		return resp.StatusCode, nil
+	}
 	if answer == nil {
 		answer = &json.RawMessage{}
 	}

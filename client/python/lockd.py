@@ -62,6 +62,7 @@ _REPEAT_INTERVAL = 24  # less than half of that, so that two requests wait at an
 _ALONE_INTERVAL = 3  # the same while only one request waits, whose node may hang
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
+_WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
@@ -974,11 +975,11 @@ class _Acquisition:
             raise
 
     def start_cleanup(self) -> None:
-        cleanup = _Thread(target=self.release_late_grant, daemon=False)
+        cleanup = _Thread(target=self.withdraw, daemon=False)
         try:
             cleanup.start()
         except RuntimeError:  # the system allows no more threads, or the program is exiting
-            self.release_late_grant()
+            self.withdraw()
             return
         self.cancellation.cleanup = cleanup
         with self.client._changed:
@@ -1057,6 +1058,16 @@ class _Acquisition:
         if last <= now:
             return math.inf
         return last if last <= now + interval + 5 else now + interval
+
+    def withdraw(self) -> None:
+        """Take the key out of the queue, and give up its grant. A proxy may hide that the requests were closed."""
+        try:
+            answer = self.client._call(self.path + "?cancel=true", self.body, _WITHDRAW_TIMEOUT, self.key)
+            if "lease" in answer:  # a proxy has dropped the query
+                self.client._release(self.release_path, answer["lease"], _CALL_TIMEOUT)
+        except LockdError as e:
+            if not e._is_retryable:  # older nodes refuse the parameter
+                self.release_late_grant()
 
     def release_late_grant(self):
         """Release the locks if they were granted just when the caller gave up."""
@@ -1139,7 +1150,7 @@ class _Request:
             error = LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, e, advice))
         else:
             answer = _parse_answer(text)
-            if status == 200 and answer:
+            if status == 200 and answer or status == 204 and self.path.endswith("?cancel=true"):
                 return answer
             if not answer and re.search(b"HTTP request.*HTTPS", text):
                 answer = {"detail": "%s expects TLS: use an https:// address" % (self.url,)}

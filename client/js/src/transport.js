@@ -202,6 +202,9 @@ async function readBody(response) {
  * @returns {Record<string, unknown> | Failure}
  */
 function parseResponse(node, status, text) {
+  if (status === 204) {
+    return {};
+  }
   /** @type {unknown} */
   let body;
   try {

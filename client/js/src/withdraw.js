@@ -12,36 +12,55 @@ const REJOIN_TIMEOUT_MS = 250;
 // Longer than the cluster keeps the place of a waiter that has disconnected.
 const PLACE_TIMEOUT_MS = 1500;
 
+/** @typedef {import("./transport").Transport} Transport */
+/** @typedef {import("./transport").Request} Request */
+
 /**
- * Cleans up after a wait whose connections were closed: the locks may have been granted at that very moment.
- *
- * The same key without a wait gets lock_held if there is neither a grant nor a waiter, and idempotency_mismatch if
- * there is one. Then the original request returns the grant, or is closed again so that the waiter leaves the queue.
- * @param {import("./transport").Transport} transport
+ * Takes a wait out of the queue, and gives up its grant. Closing its connections is not enough: a proxy may keep its
+ * own open, or the locks may have been granted at that very moment.
+ * @param {Transport} transport
  * @param {import("./grant").Want} want
- * @param {import("./transport").Request} original
+ * @param {Request} original
  * @returns {Promise<import("./errors").LockdError | null>} why the outcome is unknown; a grant then expires
  */
 function withdraw(transport, want, original) {
-  const action = `cancel the wait for ${want.names.join(", ")}`;
-  const withoutWait = { ...original, body: { ...original.body, wait: "0s" } };
   return withTimeout(WITHDRAW_TIMEOUT_MS, null, async (signal) => {
-    for (;;) {
-      let outcome = await sendUntilServed(transport, withoutWait, signal);
-      if (!(outcome instanceof FailureLog) && outcome.failure && outcome.failure.code === "idempotency_mismatch") {
-        outcome = await withTimeout(REJOIN_TIMEOUT_MS, signal, (brief) => sendUntilServed(transport, original, brief));
-        if (outcome instanceof FailureLog) {
-          await sleep(PLACE_TIMEOUT_MS, signal);
-          continue;
-        }
-      }
-      if (outcome instanceof FailureLog) {
-        return outcome.toError(action);
-      }
-      const grant = outcome.failure ? null : Grant.from(want, outcome);
-      return grant && release(transport, grant);
+    let outcome = await sendUntilServed(transport, { ...original, path: `${original.path}?cancel=true` }, signal);
+    if (!(outcome instanceof FailureLog) && outcome.failure) {
+      outcome = await findLateGrant(transport, original, signal);
     }
+    if (outcome instanceof FailureLog) {
+      return outcome.toError(`cancel the wait for ${want.names.join(", ")}`);
+    }
+    // The withdrawal itself returns a grant only if a proxy has dropped its query.
+    const grant = outcome.failure ? null : Grant.from(want, outcome);
+    return grant && release(transport, grant);
   });
+}
+
+/**
+ * Asks a cluster that refuses withdrawals, as older nodes do, for the grant of a key.
+ *
+ * The same key without a wait gets lock_held if there is neither a grant nor a waiter, and idempotency_mismatch if
+ * there is one. Then the original request returns the grant, or is closed again so that the waiter leaves the queue.
+ * @param {Transport} transport
+ * @param {Request} original
+ * @param {AbortSignal} signal
+ * @returns {Promise<import("./transport").Outcome | FailureLog>}
+ */
+async function findLateGrant(transport, original, signal) {
+  const withoutWait = { ...original, body: { ...original.body, wait: "0s" } };
+  for (;;) {
+    const outcome = await sendUntilServed(transport, withoutWait, signal);
+    if (outcome instanceof FailureLog || !outcome.failure || outcome.failure.code !== "idempotency_mismatch") {
+      return outcome;
+    }
+    const retry = await withTimeout(REJOIN_TIMEOUT_MS, signal, (brief) => sendUntilServed(transport, original, brief));
+    if (!(retry instanceof FailureLog)) {
+      return retry;
+    }
+    await sleep(PLACE_TIMEOUT_MS, signal);
+  }
 }
 
 module.exports = { withdraw };

@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"lockd/api"
+)
+
+const (
+	// cleanupTimeout bounds the withdrawal of an acquisition. If that fails, a lock that
+	// it was granted is free again after its TTL.
+	cleanupTimeout = 5 * time.Second
+	// rejoinTimeout is how long a repeated request may take that should be answered
+	// at once.
+	rejoinTimeout = 250 * time.Millisecond
+	// placeTimeout is longer than a cluster keeps the place of a client that has
+	// disconnected.
+	placeTimeout = 1500 * time.Millisecond
+)
+
+// giveUp closes the requests and returns err. That alone does not end the wait: a proxy
+// may keep its own connection open, or the locks may be granted at this very moment. So
+// the client also withdraws the key, in the background.
+func (a *acquisition) giveUp(err error) error {
+	a.cancelRequests()
+	if !a.wasReached && len(a.openNodes) == 0 {
+		return err // no node knows the key
+	}
+	a.client.cleanups.Go(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.callerCtx), cleanupTimeout)
+		defer cancel()
+		_ = a.withdraw(ctx) // ObserveCall has the failures, and the lease ends by itself
+	})
+	return err
+}
+
+// withdraw takes the key out of the queue, and gives up its grant. If the cluster refuses
+// the withdrawal, as older nodes do, it looks for a grant and releases that.
+func (a *acquisition) withdraw(ctx context.Context) error {
+	r := a.acquireRequest(a.plan.requestWait)
+	r.Path += "?cancel=true"
+	grant := &api.Grant{} // stays empty, unless a proxy drops the query
+	err := a.client.sendUntilAnswered(ctx, r, callTimeout, grant)
+	if err != nil && ctx.Err() == nil {
+		grant, err = a.findLateGrant(ctx)
+	}
+	if err != nil || grant.Lease == "" {
+		return err
+	}
+	return a.client.release(ctx, a.names, grant.Lease, 0)
+}
+
+// findLateGrant asks for the locks without waiting. A refusal proves that the key has
+// no grant: else the answer would be that the key belongs to another request, as the
+// wait differs. Then the original request is repeated, which brings the grant.
+func (a *acquisition) findLateGrant(ctx context.Context) (*api.Grant, error) {
+	withoutWait, original := a.acquireRequest(0), a.acquireRequest(a.plan.requestWait)
+	for failures := 1; ; failures++ {
+		grant := &api.Grant{}
+		_, err := a.client.send(ctx, withoutWait, callTimeout, grant)
+		if codeOf(err) == api.IdempotencyMismatch {
+			// The request may also wait still: the cluster keeps its place for a moment. So
+			// this one must not wait for long.
+			rejoinCtx, cancel := context.WithCancel(ctx)
+			stop := time.AfterFunc(rejoinTimeout, cancel)
+			_, err = a.client.send(rejoinCtx, original, callTimeout, grant)
+			stop.Stop()
+			cancel()
+			if err != nil {
+				sleep(ctx, placeTimeout)
+			}
+		}
+		if err == nil || !isRetryable(err) || ctx.Err() != nil {
+			return grant, err
+		}
+		sleep(ctx, a.client.pauseAfter(failures, err))
+	}
+}
