@@ -89,6 +89,8 @@ type Problem struct {
 	ClosedForMillis int64          `json:"closed_for_ms"` // how long a lock-delay still runs
 	Reserved        bool           `json:"reserved"`      // a multi-lock is being decided
 	BlockedBy       []BlockingLock `json:"blocked_by"`
+	// Cancelled is set if the wait ended early, because its lease released one of the locks.
+	Cancelled bool `json:"cancelled,omitzero"`
 }
 
 // BlockingLock is one of several locks that could not be granted.
@@ -108,6 +110,7 @@ const (
 	LeaseNotFound       ProblemCode = "lease_not_found"
 	NotHolder           ProblemCode = "not_holder"
 	ModeConflict        ProblemCode = "mode_conflict"
+	Withdrawn           ProblemCode = "withdrawn"
 	IdempotencyMismatch ProblemCode = "idempotency_mismatch"
 	QuotaExceeded       ProblemCode = "quota_exceeded"
 	WrongCluster        ProblemCode = "wrong_cluster"   // Lockd-Cluster names another cluster; not done

@@ -62,7 +62,8 @@ paths:
 
         A client that closes the connection, or only its own side of it, leaves the queue. A grant that could not be
         delivered is released, unless the request had an Idempotency-Key or another request of the lease received it.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+        A proxy may hide that the connection was closed, so a client with a key should also withdraw with `cancel`.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/AcquireRequest"}}}}
       responses:
         "200":
@@ -72,6 +73,7 @@ paths:
             Lockd-Token: {description: The fencing token., schema: {type: integer, format: int64}}
             Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}
           content: {application/json: {schema: {$ref: "#/components/schemas/Grant"}}}
+        "204": {$ref: "#/components/responses/Withdrawn"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -508,7 +510,7 @@ paths:
 
         The locks and the lease may be in any namespaces. Each queue is served in order of arrival. While the request
         waits in one namespace, it may reserve locks of other namespaces for a short time.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
         "200":
@@ -516,6 +518,7 @@ paths:
           headers:
             Lockd-Lease: {$ref: "#/components/headers/LockdLease"}
           content: {application/json: {schema: {$ref: "#/components/schemas/MultilockGrant"}}}
+        "204": {$ref: "#/components/responses/Withdrawn"}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1346,6 +1349,15 @@ components:
       required: true
       description: Percent-encoded where needed, so that `a%2Fb` is the lock `a/b`. Or `-`, with the name in the query.
       schema: {$ref: "#/components/schemas/LockName"}
+    Cancel:
+      name: cancel
+      in: query
+      description: |
+        Withdraws the acquire that has the same Idempotency-Key and body, and acquires nothing. Its requests leave the
+        queue, and its grant is released unless another request of the lease received it too. For two minutes plus
+        `wait`, acquires with the key get 409 `withdrawn`, also if they arrive later. Ignore any grant under the key.
+        Safe to retry. Until all nodes are upgraded to a version that has this parameter, the response is 400.
+      schema: {type: boolean, enum: [true]}
     LockInQuery:
       name: lock
       in: query
@@ -1436,11 +1448,13 @@ components:
     LeaseNotFound:
       description: "`lease_not_found`: it never existed, has ended, or its secret is wrong."
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    Withdrawn:
+      description: With `cancel`, the acquire is withdrawn.
     HeldOrConflict:
       description: |
         `lock_held`: others hold it, and did not release it within `wait`. `mode_conflict`: this lease has the lock in another
         mode or with other permits, or the lock has another limit now. `not_holder`: the Idempotency-Key succeeded
-        before, and that grant has been released since.
+        before, and that grant has been released since. `withdrawn`: the Idempotency-Key was withdrawn with `cancel`.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotHolder:
       description: "`not_holder`: the lock is not held, or not under that token."
@@ -2264,6 +2278,7 @@ components:
             - too_large
             - unauthenticated
             - unavailable
+            - withdrawn
             - would_lose_quorum
             - wrong_cluster
         needs: {$ref: "#/components/schemas/Rule"}
@@ -2281,6 +2296,9 @@ components:
         holders_next: {$ref: "#/components/schemas/HoldersNext"}
         queue_length: {type: integer, format: int64, minimum: 0}
         closed_for_ms: {type: integer, format: int64, minimum: 0}
+        cancelled:
+          type: boolean
+          description: "For `lock_held`: the wait ended early, because its lease released one of the locks. Absent otherwise."
         blocked_by:
           type: array
           description: "For `lock_held` from a multi-lock: the blocking locks; without `wait`, those in the namespace that refused first."

@@ -108,7 +108,11 @@ func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireReq
 	}
 	wanted := req.lockRequest(x.namespace, x.pathVars[1])
 	wanted.Resize = req.Resize
-	g, err := s.acquireForClient(x, r, &req.acquireOptions, []*leasepb.LockRequest{wanted})
+	locks := []*leasepb.LockRequest{wanted}
+	if isWithdrawal(r) {
+		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
+	}
+	g, err := s.acquireForClient(x, r, &req.acquireOptions, locks)
 	if err != nil {
 		return err
 	}

@@ -79,6 +79,9 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 			return err
 		}
 	}
+	if isWithdrawal(r) {
+		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
+	}
 	g, err := s.acquireForClient(x, r, &req.acquireOptions, locks)
 	var held *lease.LockHeldError
 	if errors.As(err, &held) {

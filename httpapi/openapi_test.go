@@ -128,6 +128,9 @@ func (d *document) check(t *testing.T, rt *route, a *answered) {
 		t.Errorf("%s %s: %d is not documented: %s", rt.method, rt.path, a.status, a.text)
 		return
 	}
+	if response["content"] == nil && a.text == "" {
+		return
+	}
 	mediaType, _, _ := strings.Cut(a.header.Get("Content-Type"), ";")
 	content, ok := response["content"].(map[string]any)[mediaType].(map[string]any)
 	if !ok {
@@ -322,6 +325,12 @@ func answers(t *testing.T, d *document, rt *route, e example) (statuses []int) {
 	if slices.Contains(rt.knownParams, "dry_run") {
 		ask(n, e.path+"?dry_run=true", e.body)
 	}
+	if slices.Contains(rt.knownParams, cancelParam) {
+		svc.fail(lease.ErrWithdrawn)
+		ask(n, e.path+"?cancel=true", e.body, idempotencyHeader, "k")
+		ask(n, e.path, e.body, idempotencyHeader, "k")
+		svc.fail(nil)
+	}
 	if rt.method != http.MethodGet {
 		ask(n, e.path, strings.Repeat(" ", e.limit()+1))
 	}
@@ -376,7 +385,7 @@ func TestRarerAnswersAreAsDocumented(t *testing.T) {
 	newKey := start(t, &fakeService{leaseKeys: func() (*access.LeaseKeys, error) { return keysUpTo(1<<63, 0), nil }})
 	d.check(t, routeOf("POST /v1/leases/{lease}/keepalive"), newKey.ask("POST", "/v1/leases/"+newLeaseProofs(keysUpTo(0)).leaseSecret(fakeID)+"/keepalive", ""))
 	release := routeOf("POST " + lockPathPattern + "/release")
-	for _, err := range []error{heldError(fakeLock("jobs", "nightly")), heldError(), lease.ErrModeConflict} {
+	for _, err := range []error{heldError(fakeLock("jobs", "nightly")), heldError(), &lease.LockHeldError{Cancelled: true}, lease.ErrModeConflict} {
 		svc.fail(err)
 		d.check(t, acquire, n.ask("POST", acquirePath, ""))
 		d.check(t, routeOf("POST /v1/multilock/acquire"), n.ask("POST", multiAcquire, `{"locks":[{"namespace":"jobs","lock":"a"}]}`))

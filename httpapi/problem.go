@@ -28,6 +28,7 @@ var problemMappings = []problemMapping{
 	{matchesTarget(lease.ErrLeaseNotFound), http.StatusNotFound, "lease_not_found", "No such lease"},
 	{matchesTarget(lease.ErrNotHolder), http.StatusConflict, "not_holder", "The lease does not hold the lock"},
 	{matchesTarget(lease.ErrModeConflict), http.StatusConflict, "mode_conflict", "The lock is held or limited in another way"},
+	{matchesTarget(lease.ErrWithdrawn), http.StatusConflict, string(api.Withdrawn), "The acquire was withdrawn"},
 	{matchesTarget(lease.ErrQuotaExceeded), http.StatusTooManyRequests, "quota_exceeded", "A quota is used up"},
 	{matchesTarget(lease.ErrIdempotencyMismatch), http.StatusUnprocessableEntity, "idempotency_mismatch", "The key was used for another request"},
 	{matchesRefusal(api.WouldLoseQuorum), http.StatusConflict, string(api.WouldLoseQuorum), "A group would lose its quorum"},
@@ -142,6 +143,9 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 	switch a := &x.response; {
 	case errors.As(err, &held):
 		a.writeBlockingLocks(held.BlockingLocks, matchesType[*multilockError](err))
+		if held.Cancelled {
+			a.writeBool("cancelled", true)
+		}
 	case errors.As(err, &bad):
 		a.writeString("field", bad.Field)
 	case errors.As(err, &forbidden):

@@ -46,9 +46,10 @@ const (
 // allRoutes lists all routes. mux tries them in this order, so the most frequent ones
 // come first.
 func (s *Server) allRoutes() []*route {
-	dryRun := []string{"dry_run"}
+	dryRun, cancel := []string{"dry_run"}, []string{cancelParam}
 	routes := []*route{
-		{method: http.MethodPost, path: lockPathPattern + "/acquire", needs: access.Lock, handler: withBody(maxBodyBytes, s.acquireLock)},
+		{method: http.MethodPost, path: lockPathPattern + "/acquire", needs: access.Lock, knownParams: cancel,
+			handler: withBody(maxBodyBytes, s.acquireLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/release", needs: needsName, handler: withBody(maxBodyBytes, s.releaseLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken},
 		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken, knownParams: []string{"token", "holders_after"}},
@@ -66,7 +67,8 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodDelete, path: "/v1/leases/{lease}", needs: needsName, handler: withBody(maxBodyBytes, s.endLease)},
 		{method: http.MethodPost, path: "/v1/leases/{lease}/force-release", needs: access.Force, action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLease)},
 
-		{method: http.MethodPost, path: "/v1/multilock/acquire", needs: access.Lock, handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
+		{method: http.MethodPost, path: "/v1/multilock/acquire", needs: access.Lock, knownParams: cancel,
+			handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
 		{method: http.MethodPost, path: "/v1/multilock/release", needs: needsName, handler: withBody(maxLongBodyBytes, s.releaseMultilock)},
 
 		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/events", needs: access.Read, handler: s.getEvents, knownParams: []string{"prefix", "until"}},

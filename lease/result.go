@@ -220,6 +220,7 @@ var errorsByCode = map[leasepb.Code]error{
 	leasepb.Code_GROUP_FULL:           ErrGroupFull,
 	leasepb.Code_TOO_MANY_LEASES:      ErrTooManyLeases,
 	leasepb.Code_IDEMPOTENCY_MISMATCH: ErrIdempotencyMismatch,
+	leasepb.Code_WITHDRAWN:            ErrWithdrawn,
 	leasepb.Code_WRONG_GROUP:          ErrWrongGroup,
 	leasepb.Code_RESERVED:             ErrReserved,
 	leasepb.Code_UNAVAILABLE:          ErrUnavailable,

@@ -56,7 +56,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // so have the leader's commands by default. A lease gets its home (ns=) where a file
 // first names it. With the word numbered, the attempt of a command is its number in a session, and
 // heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
-// owners and the metadata of a lock.
+// owners and the metadata of a lock. With the word withdraw, an acquire is its own withdrawal.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -662,6 +662,9 @@ func (s *script) build(c call) *leasepb.Command {
 		}
 		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
 		s.addressToLockGroup(c, cmd, a)
+		if c.has("withdraw") {
+			MakeWithdrawal(a)
+		}
 		cmd.Op = &leasepb.Command_Acquire{Acquire: a}
 	case "register", "regained":
 		s.buildRegistration(c, cmd)

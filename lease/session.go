@@ -78,7 +78,7 @@ type keyRecord struct {
 	// wasReplayed is set if a retry was answered with the grant of an Idempotency-Key (R13).
 	wasReplayed bool
 
-	// The other fields are only for numbered requests.
+	// The other fields are only for numbered requests. A withdrawn key has isVoid and waitMillis too (R30).
 	sendCount  uint64 // of the latest send; earlier ones have no effect any more
 	waitMillis int64  // the process may repeat the request for so much longer
 	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
@@ -172,6 +172,9 @@ func validateKey(k *leasepb.IdempotencyKey, op operation) string {
 		len(k.CanonicalHash) != len(k.CanonicalBodyHash) || len(k.CanonicalHash) != 0 && len(k.CanonicalHash) != len(KeyHash{})) {
 		return "malformed idempotency key"
 	}
+	if isWithdrawal(op) {
+		return validateWithdrawal(k, op.(acquire))
+	}
 	return ""
 }
 
@@ -192,10 +195,16 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	switch {
 	case k == nil && s.keyRecords.Len() >= maxRememberedKeys:
 		return refuseFullKeyTable()
+	case k == nil && isWithdrawal(op):
+		return s.withdrawKey(op.(acquire), first, false)
 	case k == nil:
 		return s.applyAndRemember(op, &first)
 	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered():
 		return refuseMismatch()
+	case isWithdrawal(op):
+		return s.withdrawKey(op.(acquire), *k, true)
+	case k.isVoid:
+		return refuseWithdrawn()
 	}
 	s.noteReplay(k)
 	result := s.repeatCommand(op, k)

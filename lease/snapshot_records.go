@@ -395,6 +395,8 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	}
 	if isNumbered {
 		codeNumber(c, &k.sendCount)
+	}
+	if isNumbered || k.isVoid {
 		codeNumber(c, &k.waitMillis)
 	}
 	codeNumber(c, &k.index)

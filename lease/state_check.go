@@ -319,5 +319,6 @@ func (c *stateChecker) checkKeyRecord(k *keyRecord) {
 	}
 	ok(!k.isUnfinished || k.replayRule == replayAlways && !k.isPending, "is unfinished, and does not belong to a release")
 	ok(k.replayRule != replayWhileHeld || k.isPending || k.isVoid || len(k.lockEntries) > 0, "has no granted locks")
-	ok(isValidDelay(k.waitMillis) && (!k.isVoid || k.isNumbered() && !k.isPending), "is malformed")
+	mayBeVoid := !k.isPending && (k.isNumbered() || k.replayRule == replayWhileHeld)
+	ok(isValidDelay(k.waitMillis) && (!k.isVoid || mayBeVoid), "is malformed")
 }

@@ -120,6 +120,8 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 		return d
 	case leasepb.Code_RESERVED:
 		return l.blockOnIntent(now, cmd, o.Result)
+	case leasepb.Code_WITHDRAWN:
+		return l.finishWithdrawal(o.Result)
 	}
 	if o.Result.More {
 		return l.continueCommand(cmd, o.Result)

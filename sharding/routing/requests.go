@@ -133,6 +133,9 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if t == nil {
 		return nil, nil, ErrNoCluster
 	}
+	if err := checkWithdrawal(t, cmd); err != nil {
+		return nil, nil, err
+	}
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}

@@ -1,0 +1,136 @@
+package lease
+
+import (
+	"errors"
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// A client withdraws an acquire by sending it again, with the same idempotency key and with Acquire.Withdrawal (R30).
+// The withdrawal is routed like its acquire, so both meet in the log that stores the key, in either order. It leaves a
+// void key, which refuses the copies of the acquire that are still on their way.
+
+// WithdrawalFormat is the first format with withdrawals.
+const WithdrawalFormat = 6
+
+// ErrWithdrawn reports that the idempotency key of an acquire is withdrawn. It is also the result of the withdrawal
+// itself, which is thus never mistaken for a grant.
+var ErrWithdrawn = errors.New("the acquire was withdrawn")
+
+// MakeWithdrawal turns an acquire into its withdrawal, which does not wait. Its command needs the key of the acquire.
+func MakeWithdrawal(a *leasepb.Acquire) {
+	a.Withdrawal, a.WaitMs = &leasepb.Withdrawal{WaitMs: a.WaitMs}, 0
+}
+
+func isWithdrawal(op operation) bool {
+	cmd, isAcquire := op.(acquire)
+	return isAcquire && cmd.GetWithdrawal() != nil
+}
+
+// validateWithdrawal returns the problem of a malformed withdrawal, or "". Without a key, it would acquire the locks.
+func validateWithdrawal(key *leasepb.IdempotencyKey, cmd acquire) string {
+	if key == nil || !isValidDelay(cmd.Withdrawal.WaitMs) {
+		return "malformed withdrawal"
+	}
+	return ""
+}
+
+func refuseWithdrawn() *leasepb.Result {
+	return refuseWith(leasepb.Code_WITHDRAWN, "use a new idempotency key to acquire the lock")
+}
+
+// withdrawKey applies a withdrawal. k is the stored record of its key, or a new one. If the result has More, the leader
+// must first take back its Grants in other groups.
+func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Result {
+	if s.format < WithdrawalFormat {
+		return refuseWith(leasepb.Code_INVALID, "the group's format has no withdrawals")
+	}
+	result := refuseWithdrawn()
+	switch {
+	case !isStored: // the acquire was refused, or has not arrived yet
+		if full := s.refuseIfFull(); full != nil {
+			return full
+		}
+	case k.isPending:
+		s.cancelAttemptsOfKey(cmd, &k)
+	default:
+		// A void key keeps its grant, so that a retry completes what a lost leader has left undone in other groups.
+		taken := s.takeBackKeyedGrant(&k, leasepb.CancelReason_CANCEL_CLIENT_GONE)
+		if taken.Code != leasepb.Code_OK {
+			return taken
+		}
+		if len(taken.Grants) > 0 {
+			result.More, result.Lease, result.Attempt, result.Grants = true, k.lease[:], taken.Attempt, taken.Grants
+		}
+	}
+	if !k.isVoid {
+		s.voidKey(k, cmd.Withdrawal.WaitMs)
+	}
+	if !k.isPending && len(k.lockEntries) == 0 && s.mayHaveKeyAtHome(&k) {
+		return refuseWithoutTransaction() // the withdrawal continues at home
+	}
+	return result
+}
+
+// mayHaveKeyAtHome reports whether the acquire of a key that is stored with its locks may have gone to the home of
+// its lease instead, as those of leases from before RegistrationFormat can.
+func (s *State) mayHaveKeyAtHome(k *keyRecord) bool {
+	l := s.leaseRecord(k.lease)
+	return k.homeHash != k.lease.HomeHash() && (l == nil || !l.keysAreWithLocks)
+}
+
+// voidKey stores a key as withdrawn. It lasts for the acquire's wait longer than other keys, because a node that has
+// lost its leader sends the acquire again for that long.
+func (s *State) voidKey(k keyRecord, waitMillis int64) {
+	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
+		s.deleteKeyRecord(old)
+	}
+	k.isVoid, k.isPending, k.waitMillis = true, false, waitMillis
+	s.rememberKey(&k)
+}
+
+// cancelAttemptsOfKey ends the waiting attempts of a pending key with WITHDRAWN. Their request keeps its place if other
+// attempts of the lease share it.
+func (s *State) cancelAttemptsOfKey(cmd acquire, k *keyRecord) {
+	attempts, anchor := s.attemptsOfKey(cmd, k)
+	for _, w := range attempts {
+		cancel{&leasepb.Cancel{
+			Lease: k.lease[:], Lock: anchor.lockRefMessage(), Attempt: w.attemptID.attemptMessage(w.sendCount),
+			Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
+		}}.cancelWait(s)
+	}
+	for i := range s.outcome.AttemptResults {
+		if a := &s.outcome.AttemptResults[i]; attempts.indexOfAttempt(a.Attempt) >= 0 {
+			*a = AttemptResult{
+				Attempt: a.Attempt, Lease: a.Lease, refusalCode: leasepb.Code_WITHDRAWN, detail: refuseWithdrawn().Detail,
+			}
+		}
+	}
+}
+
+// attemptsOfKey returns the attempts that wait under a pending key, and a lock by which Cancel finds them. They all
+// belong to one transaction or queued request.
+func (s *State) attemptsOfKey(cmd acquire, k *keyRecord) (attempts trackedAttempts, anchor lockName) {
+	withKey := func(p *pendingAcquire) trackedAttempts {
+		return slices.DeleteFunc(slices.Clone(p.attempts), func(w trackedAttempt) bool {
+			return w.keyHash == nil || *w.keyHash != k.hash
+		})
+	}
+	if l := s.leaseRecord(k.lease); l != nil {
+		for t := range s.pendingTransactionsOf(l) {
+			if attempts = withKey(&t.pendingAcquire); len(attempts) > 0 {
+				return attempts, t.anchorLock()
+			}
+		}
+	}
+	for _, requested := range cmd.Locks {
+		if p := s.lockEntry(k.lease, newRequestedLock(requested).lock); p != nil && p.isWaiting() {
+			r := s.mustQueuedRequest(p.arrivalNumber)
+			if attempts = withKey(&r.pendingAcquire); len(attempts) > 0 {
+				return attempts, r.anchorLock()
+			}
+		}
+	}
+	return nil, lockName{}
+}

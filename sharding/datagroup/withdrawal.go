@@ -1,0 +1,25 @@
+package datagroup
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
+)
+
+// finishWithdrawal delays the response to a withdrawal until the other groups have taken back their part of its grant
+// (R30). If one of them fails, the serving node sends the withdrawal again.
+func (l *shardLeader) finishWithdrawal(r *leasepb.Result) any {
+	if !r.More {
+		return r
+	}
+	done := l.newPromise(routing.ErrLeaderChanged)
+	l.waiting.cancelRemoteGrants(&leasepb.Cancel{Attempt: r.Attempt}, r).Then(func(_ proto.Message, err error) {
+		if err != nil {
+			done.Settle(nil, routing.ErrLeaderChanged)
+			return
+		}
+		done.Settle(&leasepb.Result{Code: r.Code, Detail: r.Detail}, nil)
+	})
+	return done
+}
