@@ -162,7 +162,8 @@ func (x *stepper) homeSteps() {
 				s.lostToken = token
 			}
 		})
-		removal := model.Step{Text: "the loss is removed for token {n}", Token: token, Chosen: was.acquire.token != token}
+		isLate := was.acquire.token != token
+		removal := model.Step{Text: "the loss is removed for token {n}", Token: token, Chosen: isLate}
 		x.Step(was.removals.has(token) && (was.lostToken < token || !x.keeps(ForgetsOnlyEarlier)), removal,
 			func(s *state) { s.lostToken = 0 })
 	}
@@ -174,11 +175,11 @@ func (x *stepper) releaseSteps() {
 		s.release, s.hasBarrier = release{notedToken: s.holder}, true
 		s.notes |= 1 << s.holder
 	}
-	x.Step(r.notedToken == 0 && was.holder != 0 && was.releaseCount < maxReleases, model.Chosen("a forced release begins"),
-		func(s *state) {
-			s.releaseCount++
-			beginRound(s)
-		})
+	mayBegin := r.notedToken == 0 && was.holder != 0 && was.releaseCount < maxReleases
+	x.Step(mayBegin, model.Chosen("a forced release begins"), func(s *state) {
+		s.releaseCount++
+		beginRound(s)
+	})
 	mayContinue := r.isNoted || r.notedToken != 0 && !x.keeps(NotesFirst)
 	x.Step(mayContinue, model.Step{Text: "the forced release continues"}, func(s *state) {
 		if s.holder <= r.notedToken || !x.keeps(ChecksNotedToken) {

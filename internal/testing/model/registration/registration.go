@@ -150,7 +150,8 @@ func (x *stepper) lockSteps() {
 	x.Step(was.entry != noEntry, model.Chosen("the lease releases the lock or stops waiting"), func(s *state) {
 		s.entry = noEntry
 	})
-	x.Step(was.isRegistered || was.isLocal() && !was.hasEnded, model.Chosen("an acquire needs no ticket"), (*state).acquire)
+	isKnown := was.isRegistered || was.isLocal() && !was.hasEnded
+	x.Step(isKnown, model.Chosen("an acquire needs no ticket"), (*state).acquire)
 }
 
 func (s *state) acquire() {

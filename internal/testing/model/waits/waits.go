@@ -152,14 +152,14 @@ func (x *stepper) groupSteps() {
 			}
 		}
 	})
-	x.Step((was.attempts[0].relies || was.attempts[1].relies) && !was.wasReleased, model.Chosen("a client releases the lock"),
-		func(s *state) {
-			s.wasReleased = true
-			s.removeHolder()
-			for i := range s.attempts {
-				s.attempts[i].relies, s.attempts[i].grantIsValid = false, false
-			}
-		})
+	mayRelease := (was.attempts[0].relies || was.attempts[1].relies) && !was.wasReleased
+	x.Step(mayRelease, model.Chosen("a client releases the lock"), func(s *state) {
+		s.wasReleased = true
+		s.removeHolder()
+		for i := range s.attempts {
+			s.attempts[i].relies, s.attempts[i].grantIsValid = false, false
+		}
+	})
 	x.Step(!was.hasLeaderChanged, model.Chosen("the leader changes"), func(s *state) {
 		s.hasLeaderChanged = true
 		for i := range s.attempts {
