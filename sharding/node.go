@@ -382,9 +382,12 @@ func (n *Node) introduce(ctx context.Context) {
 
 // HandOverLeadership transfers the groups that this node leads to other nodes, and then
 // ends the waiting requests of its clients. It returns when all groups are transferred, or
-// with an error when ctx ends.
+// with an error when ctx ends. The timers of all its groups continue from where they are (R25).
 func (n *Node) HandOverLeadership(ctx context.Context) error {
 	defer n.signalStopping()
+	var checkpoints sync.WaitGroup
+	defer checkpoints.Wait()
+	n.checkpointUntransferred(ctx, &checkpoints)
 	again := time.Tick(n.cfg.ElectionTimeout) // a transfer fails after this time
 	for round := 0; ; round++ {
 		led := slices.DeleteFunc(n.sortedGroups(), func(g *consensus.Group) bool { return n.successor(g, round) == 0 })

@@ -13,6 +13,7 @@ import (
 // starts the timer from there (R25). Keepalives write no entries, so only a silent lease may
 // have a checkpoint: one without a keepalive for half of its TTL. From the proposal of its
 // checkpoint on, the leader answers a keepalive of that lease only when a renewal was applied.
+// Before a planned change of leader, all timers get a checkpoint (leader_handover.go).
 
 const (
 	checkpointBatch      = 1024 // leases per entry; of lock-delays lockDelayBatch
@@ -22,11 +23,6 @@ const (
 	// checkpointInterval is the time between two checkpoints of one timer, if half of its
 	// full duration is longer.
 	checkpointInterval = time.Minute
-	// maxCheckpointAge is the age of a checkpoint that is not repeated before a transfer of
-	// the leadership.
-	maxCheckpointAge = 100 * time.Millisecond
-	// maxTransferDelay bounds for how long checkpoints delay such a transfer.
-	maxTransferDelay = 500 * time.Millisecond
 )
 
 // checkpointDueAt returns when the next checkpoint is due, unless a keepalive arrives before.
@@ -75,16 +71,6 @@ func (t *timerHeap[K]) checkEarlier(tm *leaderTimer[K], at time.Duration) {
 	}
 }
 
-// queueAllCheckpoints queues a checkpoint of each timer that the next leader would start with
-// too much time. It takes O(n), as the start of the next leader does.
-func (t *timerHeap[K]) queueAllCheckpoints(now time.Duration) {
-	for _, tm := range t.heap {
-		if tm.isSilent(now) && now-tm.checkpointedAt > maxCheckpointAge {
-			t.dueCheckpoints = append(t.dueCheckpoints, tm)
-		}
-	}
-}
-
 // takeDueCheckpoints removes up to limit timers from the queue and returns those that still
 // need a checkpoint. The caller proposes them.
 func (t *timerHeap[K]) takeDueCheckpoints(now time.Duration, limit int) (due []*leaderTimer[K]) {
@@ -93,7 +79,7 @@ func (t *timerHeap[K]) takeDueCheckpoints(now time.Duration, limit int) (due []*
 		t.dueCheckpoints = t.dueCheckpoints[1:]
 		switch {
 		case t.timersByID[tm.id] != tm, tm.heapIndex == firingIndex, tm.isCheckpointOpen, tm.isTTLChanging, tm.expiresAt <= now:
-		case !tm.isSilent(now):
+		case !tm.isSilent(now) && !t.isDueForHandOver(now, tm):
 			t.checkEarlier(tm, t.nextCheck(tm))
 		default:
 			tm.isCheckpointOpen = true
@@ -168,12 +154,7 @@ func (c *leaderCheckpoints) proposeCheckpoints() {
 		}
 		c.proposeCheckpoint(silent, closed, false)
 	}
-	if len(leases.dueCheckpoints)+len(delays.dueCheckpoints)+c.leader.openEntries.checkpoints == 0 {
-		for _, d := range c.awaitedCheckpoints {
-			d.Settle(nil, nil)
-		}
-		c.awaitedCheckpoints = nil
-	}
+	c.continueHandOver()
 }
 
 func (c *leaderCheckpoints) proposeCheckpoint(leases []*leaderTimer[lease.ID], delays []*leaderTimer[lockDelayID], isRenewal bool) {
@@ -217,18 +198,4 @@ func (c *leaderCheckpoints) distrustMovedTimers(changes []lease.TimerChange, isT
 			}
 		}
 	}
-}
-
-// checkpointAll answers a CheckpointQuery.
-func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
-	c.leader.now = now
-	c.leader.timers.leaseTimers.queueAllCheckpoints(now)
-	c.leader.timers.lockDelayTimers.queueAllCheckpoints(now)
-	if len(c.leader.timers.leaseTimers.dueCheckpoints)+len(c.leader.timers.lockDelayTimers.dueCheckpoints) == 0 {
-		return queryReply{}
-	}
-	d := c.leader.newPromise(routing.ErrLeaderChanged)
-	c.awaitedCheckpoints = append(c.awaitedCheckpoints, d)
-	c.leader.scheduleTask(c.leader.shard.requests.ScaleTimeout(maxTransferDelay), func() { d.Settle(nil, nil) })
-	return queryReply{pending: d}
 }

@@ -222,7 +222,7 @@ func TestTransferDoesNotWaitForLong(t *testing.T) {
 	if err := routing.TransferLeadership(r, 2); err != nil {
 		t.Error(err)
 	}
-	r.now += maxTransferDelay
+	r.now += routing.MaxCheckpointDelay
 	if r.turn(0); r.transferredTo != 2 {
 		t.Error("the transfer still waits")
 	}

@@ -163,6 +163,8 @@ type timerHeap[K comparable] struct {
 	// whose turn it is.
 	usesCheckpoints bool
 	dueCheckpoints  []*leaderTimer[K]
+	// handOverUntil is the end of the time in which leases that are not silent get checkpoints too.
+	handOverUntil time.Duration
 }
 
 // appendTimer adds a timer at the end of the heap. The caller restores the order.

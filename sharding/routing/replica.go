@@ -44,6 +44,8 @@ func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 			applied.Refused = err.Error()
 		}
 		done(applied, nil)
+	case *shardpb.CheckpointQuery:
+		g.Query(CheckpointQuery{}, done)
 	case *shardpb.MembersQuery:
 		// The status is that of the end of a turn. One turn after the leadership was
 		// confirmed, it includes all entries that were applied then.
@@ -98,8 +100,12 @@ func refusedChange(err error) error {
 }
 
 // CheckpointQuery asks a leader to log what the next leader must know about the remaining
-// times. Its answer comes when that is done, or after maxTransferDelay.
+// times. Its answer comes when that is done, or after MaxCheckpointDelay.
 type CheckpointQuery struct{}
+
+// MaxCheckpointDelay bounds how long checkpoints delay a transfer or the stop of a node, at the default election
+// timeout.
+const MaxCheckpointDelay = 500 * time.Millisecond
 
 // TransferLeadership asks another node to lead a group that this node leads. All planned
 // transfers go through it: the leader first logs the remaining times (R25). If the other node

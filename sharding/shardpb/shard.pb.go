@@ -486,6 +486,7 @@ type Request struct {
 	//	*Request_Acquire
 	//	*Request_FullNotice
 	//	*Request_ConfirmLease
+	//	*Request_Checkpoint
 	Ask           isRequest_Ask `protobuf_oneof:"ask"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -776,6 +777,15 @@ func (x *Request) GetConfirmLease() *ConfirmLeaseQuery {
 	return nil
 }
 
+func (x *Request) GetCheckpoint() *CheckpointQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_Checkpoint); ok {
+			return x.Checkpoint
+		}
+	}
+	return nil
+}
+
 type isRequest_Ask interface {
 	isRequest_Ask()
 }
@@ -885,6 +895,10 @@ type Request_ConfirmLease struct {
 	ConfirmLease *ConfirmLeaseQuery `protobuf:"bytes,28,opt,name=confirm_lease,json=confirmLease,proto3,oneof"` // since format 6
 }
 
+type Request_Checkpoint struct {
+	Checkpoint *CheckpointQuery `protobuf:"bytes,35,opt,name=checkpoint,proto3,oneof"` // since format 6
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -936,6 +950,8 @@ func (*Request_Acquire) isRequest_Ask() {}
 func (*Request_FullNotice) isRequest_Ask() {}
 
 func (*Request_ConfirmLease) isRequest_Ask() {}
+
+func (*Request_Checkpoint) isRequest_Ask() {}
 
 // AcquireQuery asks the home group of a lease to acquire locks in another group without a
 // transaction. The answer is a Result.
@@ -3027,6 +3043,7 @@ type SystemCommand struct {
 	//	*SystemCommand_ShortenGrantPause
 	//	*SystemCommand_RaiseLongestTtl
 	//	*SystemCommand_PinLeader
+	//	*SystemCommand_CheckpointCountdowns
 	Op             isSystemCommand_Op `protobuf_oneof:"op"`
 	AtUnixMs       int64              `protobuf:"varint,20,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`                // the sender's wall clock; no decision about locks depends on it
 	Format         uint64             `protobuf:"varint,21,opt,name=format,proto3" json:"format,omitempty"`                                      // as in lockd.lease.v1.Command
@@ -3234,6 +3251,15 @@ func (x *SystemCommand) GetPinLeader() *PinLeader {
 	return nil
 }
 
+func (x *SystemCommand) GetCheckpointCountdowns() *CheckpointCountdowns {
+	if x != nil {
+		if x, ok := x.Op.(*SystemCommand_CheckpointCountdowns); ok {
+			return x.CheckpointCountdowns
+		}
+	}
+	return nil
+}
+
 func (x *SystemCommand) GetAtUnixMs() int64 {
 	if x != nil {
 		return x.AtUnixMs
@@ -3331,6 +3357,10 @@ type SystemCommand_PinLeader struct {
 	PinLeader *PinLeader `protobuf:"bytes,32,opt,name=pin_leader,json=pinLeader,proto3,oneof"` // since format 6
 }
 
+type SystemCommand_CheckpointCountdowns struct {
+	CheckpointCountdowns *CheckpointCountdowns `protobuf:"bytes,33,opt,name=checkpoint_countdowns,json=checkpointCountdowns,proto3,oneof"` // since format 6
+}
+
 func (*SystemCommand_Bootstrap) isSystemCommand_Op() {}
 
 func (*SystemCommand_RegisterNode) isSystemCommand_Op() {}
@@ -3366,6 +3396,8 @@ func (*SystemCommand_ShortenGrantPause) isSystemCommand_Op() {}
 func (*SystemCommand_RaiseLongestTtl) isSystemCommand_Op() {}
 
 func (*SystemCommand_PinLeader) isSystemCommand_Op() {}
+
+func (*SystemCommand_CheckpointCountdowns) isSystemCommand_Op() {}
 
 // SystemKey makes a command take effect once.
 type SystemKey struct {
@@ -3932,10 +3964,11 @@ type LeaseKey struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Number  uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Secret  []byte                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	GraceMs int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // from its replacement on, or from the last election
+	GraceMs int64                  `protobuf:"varint,3,opt,name=grace_ms,json=graceMs,proto3" json:"grace_ms,omitempty"` // from its replacement on
 	// Since format 6, for a key from a backup: the ids of the only leases that it proves, sorted and concatenated.
 	// Such a key without grace_ms is accepted until the next RotateLeaseKey.
 	Leases        []byte `protobuf:"bytes,4,opt,name=leases,proto3" json:"leases,omitempty"`
+	LeftMs        int64  `protobuf:"varint,5,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"` // since format 6: the part of the grace that a new leader measures; 0: all of it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3998,6 +4031,67 @@ func (x *LeaseKey) GetLeases() []byte {
 	return nil
 }
 
+func (x *LeaseKey) GetLeftMs() int64 {
+	if x != nil {
+		return x.LeftMs
+	}
+	return 0
+}
+
+// CheckpointCountdowns sets left_ms of the old lease keys and the pins with these numbers. A key must also have the
+// same grace_ms. Only the system group's leader proposes it.
+type CheckpointCountdowns struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LeaseKeys     []*LeaseKey            `protobuf:"bytes,1,rep,name=lease_keys,json=leaseKeys,proto3" json:"lease_keys,omitempty"`
+	Pins          []*LeaderPin           `protobuf:"bytes,2,rep,name=pins,proto3" json:"pins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckpointCountdowns) Reset() {
+	*x = CheckpointCountdowns{}
+	mi := &file_shard_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckpointCountdowns) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckpointCountdowns) ProtoMessage() {}
+
+func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
+func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
+	if x != nil {
+		return x.LeaseKeys
+	}
+	return nil
+}
+
+func (x *CheckpointCountdowns) GetPins() []*LeaderPin {
+	if x != nil {
+		return x.Pins
+	}
+	return nil
+}
+
 // RotateLeaseKey replaces SystemState.secret. Doing it twice has no further effect.
 type RotateLeaseKey struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -4013,7 +4107,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4025,7 +4119,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4038,7 +4132,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -4079,7 +4173,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4185,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4198,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -4126,7 +4220,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4232,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4151,7 +4245,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Access) GetSecured() bool {
@@ -4189,7 +4283,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4201,7 +4295,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4308,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AccessToken) GetId() string {
@@ -4270,7 +4364,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4282,7 +4376,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4295,7 +4389,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -4329,7 +4423,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4435,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4448,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -4417,7 +4511,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4429,7 +4523,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4442,7 +4536,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -4472,7 +4566,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4484,7 +4578,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4497,7 +4591,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -4552,7 +4646,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4564,7 +4658,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4577,7 +4671,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -4665,7 +4759,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4677,7 +4771,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4690,7 +4784,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Node) GetId() uint64 {
@@ -4798,7 +4892,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4810,7 +4904,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4823,7 +4917,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -4867,7 +4961,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4879,7 +4973,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4892,7 +4986,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -4928,7 +5022,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5034,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5047,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -4973,14 +5067,15 @@ func (x *PinLeader) GetExpired() uint64 {
 type LeaderPin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
-	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // index of its PinLeader
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`               // index of its PinLeader
+	LeftMs        int64                  `protobuf:"varint,3,opt,name=left_ms,json=leftMs,proto3" json:"left_ms,omitempty"` // the part of its time that a new leader measures; 0: all of it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5087,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5100,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -5022,6 +5117,13 @@ func (x *LeaderPin) GetNumber() uint64 {
 	return 0
 }
 
+func (x *LeaderPin) GetLeftMs() int64 {
+	if x != nil {
+		return x.LeftMs
+	}
+	return 0
+}
+
 // RetireNode tells a node without replicas to stop. With forget, it deletes the node.
 type RetireNode struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5033,7 +5135,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5045,7 +5147,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5058,7 +5160,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -5085,7 +5187,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5097,7 +5199,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5110,7 +5212,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -5157,7 +5259,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5169,7 +5271,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5182,7 +5284,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Change) GetId() uint64 {
@@ -5363,7 +5465,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5477,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5490,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -5411,7 +5513,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5525,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5538,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -5477,7 +5579,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5591,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +5604,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -5523,7 +5625,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5535,7 +5637,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5548,7 +5650,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5575,7 +5677,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5587,7 +5689,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5600,7 +5702,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5628,7 +5730,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5640,7 +5742,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5653,7 +5755,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5728,7 +5830,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5740,7 +5842,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5753,7 +5855,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5778,7 +5880,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5790,7 +5892,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +5905,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5852,7 +5954,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +5966,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +5979,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -5929,7 +6031,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5941,7 +6043,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5954,7 +6056,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -6154,7 +6256,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6268,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6281,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -6233,7 +6335,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6245,7 +6347,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6258,7 +6360,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 type Changes struct {
@@ -6274,7 +6376,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6388,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6299,7 +6401,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -6349,7 +6451,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6361,7 +6463,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6374,7 +6476,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -6411,7 +6513,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6423,7 +6525,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6436,7 +6538,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -6488,7 +6590,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6500,7 +6602,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6513,7 +6615,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6562,7 +6664,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +6676,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6587,7 +6689,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 type ChangeMember struct {
@@ -6604,7 +6706,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6616,7 +6718,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6629,7 +6731,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6692,7 +6794,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6704,7 +6806,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6717,7 +6819,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6776,6 +6878,44 @@ func (x *Members) GetReplicaIds() []uint64 {
 	return nil
 }
 
+// CheckpointQuery asks a group's leader to log the remaining time of its timers, because the sender is about to stop.
+// The response is an empty SystemApplied.
+type CheckpointQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckpointQuery) Reset() {
+	*x = CheckpointQuery{}
+	mi := &file_shard_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckpointQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckpointQuery) ProtoMessage() {}
+
+func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
+func (*CheckpointQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{77}
+}
+
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
 type TransferLeaderQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6786,7 +6926,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6938,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6951,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6833,7 +6973,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6845,7 +6985,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6858,7 +6998,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -6886,7 +7026,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6898,7 +7038,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6911,7 +7051,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -6946,7 +7086,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6958,7 +7098,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6971,7 +7111,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -7000,7 +7140,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7012,7 +7152,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7025,7 +7165,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -7071,7 +7211,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7223,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7236,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -7137,7 +7277,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7149,7 +7289,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7162,7 +7302,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -7190,7 +7330,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7342,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7355,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -7229,7 +7369,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x88\r\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xce\r\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -7263,7 +7403,10 @@ const file_shard_proto_rawDesc = "" +
 	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquire\x12@\n" +
 	"\vfull_notice\x18\x1b \x01(\v2\x1d.lockd.sharding.v1.FullNoticeH\x00R\n" +
 	"fullNotice\x12K\n" +
-	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLeaseB\x05\n" +
+	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLease\x12D\n" +
+	"\n" +
+	"checkpoint\x18# \x01(\v2\".lockd.sharding.v1.CheckpointQueryH\x00R\n" +
+	"checkpointB\x05\n" +
 	"\x03ask\"A\n" +
 	"\fAcquireQuery\x121\n" +
 	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"X\n" +
@@ -7411,8 +7554,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x04 \x01(\tR\x04lock\x12)\n" +
-	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\"\xf9\n" +
-	"\n" +
+	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\"\xd9\v\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
 	"\rregister_node\x18\x02 \x01(\v2\x1f.lockd.sharding.v1.RegisterNodeH\x00R\fregisterNode\x12C\n" +
@@ -7436,7 +7578,8 @@ const file_shard_proto_rawDesc = "" +
 	"\x13shorten_grant_pause\x18\x1e \x01(\v2$.lockd.sharding.v1.ShortenGrantPauseH\x00R\x11shortenGrantPause\x12P\n" +
 	"\x11raise_longest_ttl\x18\x1f \x01(\v2\".lockd.sharding.v1.RaiseLongestTTLH\x00R\x0fraiseLongestTtl\x12=\n" +
 	"\n" +
-	"pin_leader\x18  \x01(\v2\x1c.lockd.sharding.v1.PinLeaderH\x00R\tpinLeader\x12\x1c\n" +
+	"pin_leader\x18  \x01(\v2\x1c.lockd.sharding.v1.PinLeaderH\x00R\tpinLeader\x12^\n" +
+	"\x15checkpoint_countdowns\x18! \x01(\v2'.lockd.sharding.v1.CheckpointCountdownsH\x00R\x14checkpointCountdowns\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x14 \x01(\x03R\batUnixMs\x12\x16\n" +
 	"\x06format\x18\x15 \x01(\x04R\x06format\x12E\n" +
@@ -7493,12 +7636,17 @@ const file_shard_proto_rawDesc = "" +
 	"\x0fRaiseLongestTTL\x12\x15\n" +
 	"\x06ttl_ms\x18\x01 \x01(\x03R\x05ttlMs\x12\x1f\n" +
 	"\vcounted_all\x18\x02 \x01(\bR\n" +
-	"countedAll\"m\n" +
+	"countedAll\"\x86\x01\n" +
 	"\bLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
 	"\bgrace_ms\x18\x03 \x01(\x03R\agraceMs\x12\x16\n" +
-	"\x06leases\x18\x04 \x01(\fR\x06leases\"|\n" +
+	"\x06leases\x18\x04 \x01(\fR\x06leases\x12\x17\n" +
+	"\aleft_ms\x18\x05 \x01(\x03R\x06leftMs\"\x84\x01\n" +
+	"\x14CheckpointCountdowns\x12:\n" +
+	"\n" +
+	"lease_keys\x18\x01 \x03(\v2\x1b.lockd.sharding.v1.LeaseKeyR\tleaseKeys\x120\n" +
+	"\x04pins\x18\x02 \x03(\v2\x1c.lockd.sharding.v1.LeaderPinR\x04pins\"|\n" +
 	"\x0eRotateLeaseKey\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\x12\x19\n" +
@@ -7582,10 +7730,11 @@ const file_shard_proto_rawDesc = "" +
 	"\aremoved\x18\x03 \x01(\bR\aremoved\";\n" +
 	"\tPinLeader\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x18\n" +
-	"\aexpired\x18\x02 \x01(\x04R\aexpired\"9\n" +
+	"\aexpired\x18\x02 \x01(\x04R\aexpired\"R\n" +
 	"\tLeaderPin\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"8\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x17\n" +
+	"\aleft_ms\x18\x03 \x01(\x03R\x06leftMs\"8\n" +
 	"\n" +
 	"RetireNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x16\n" +
@@ -7740,7 +7889,8 @@ const file_shard_proto_rawDesc = "" +
 	"\bchanging\x18\a \x01(\bR\bchanging\x12\x1b\n" +
 	"\tcaught_up\x18\b \x03(\x04R\bcaughtUp\x12\x1f\n" +
 	"\vreplica_ids\x18\t \x03(\x04R\n" +
-	"replicaIdsJ\x04\b\x04\x10\x05\")\n" +
+	"replicaIdsJ\x04\b\x04\x10\x05\"\x11\n" +
+	"\x0fCheckpointQuery\")\n" +
 	"\x13TransferLeaderQuery\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\"`\n" +
 	"\n" +
@@ -7849,7 +7999,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
@@ -7898,61 +8048,63 @@ var file_shard_proto_goTypes = []any{
 	(*ShortenGrantPause)(nil),    // 44: lockd.sharding.v1.ShortenGrantPause
 	(*RaiseLongestTTL)(nil),      // 45: lockd.sharding.v1.RaiseLongestTTL
 	(*LeaseKey)(nil),             // 46: lockd.sharding.v1.LeaseKey
-	(*RotateLeaseKey)(nil),       // 47: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),       // 48: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),               // 49: lockd.sharding.v1.Access
-	(*AccessToken)(nil),          // 50: lockd.sharding.v1.AccessToken
-	(*AccessGrant)(nil),          // 51: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),         // 52: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),            // 53: lockd.sharding.v1.Authority
-	(*Invitation)(nil),           // 54: lockd.sharding.v1.Invitation
-	(*Group)(nil),                // 55: lockd.sharding.v1.Group
-	(*Node)(nil),                 // 56: lockd.sharding.v1.Node
-	(*AddNode)(nil),              // 57: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),         // 58: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),            // 59: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),            // 60: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),           // 61: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 62: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 63: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 64: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 65: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 66: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 67: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 68: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 69: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 70: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 71: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 72: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 73: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 74: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 75: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 76: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 77: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 78: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 79: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 80: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 81: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 82: lockd.sharding.v1.Members
-	(*TransferLeaderQuery)(nil),  // 83: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 84: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 85: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 86: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 87: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 88: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 89: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 90: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 91: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),        // 92: lockd.lease.v1.Grant
-	(*leasepb.Result)(nil),       // 93: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 94: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 95: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 96: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 97: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 98: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 99: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 100: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 101: lockd.lease.v1.LostLock
+	(*CheckpointCountdowns)(nil), // 47: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),       // 48: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),       // 49: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),               // 50: lockd.sharding.v1.Access
+	(*AccessToken)(nil),          // 51: lockd.sharding.v1.AccessToken
+	(*AccessGrant)(nil),          // 52: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),         // 53: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),            // 54: lockd.sharding.v1.Authority
+	(*Invitation)(nil),           // 55: lockd.sharding.v1.Invitation
+	(*Group)(nil),                // 56: lockd.sharding.v1.Group
+	(*Node)(nil),                 // 57: lockd.sharding.v1.Node
+	(*AddNode)(nil),              // 58: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),         // 59: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),            // 60: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),            // 61: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),           // 62: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),         // 63: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),               // 64: lockd.sharding.v1.Change
+	(*QueueChange)(nil),          // 65: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),       // 66: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),         // 67: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),            // 68: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),            // 69: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                 // 70: lockd.sharding.v1.Move
+	(*OpenMove)(nil),             // 71: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),              // 72: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),          // 73: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),          // 74: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),        // 75: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),         // 76: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),              // 77: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),          // 78: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),            // 79: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),      // 80: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),         // 81: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),         // 82: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),              // 83: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),      // 84: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),  // 85: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),           // 86: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                // 87: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),   // 88: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),        // 89: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),          // 90: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),          // 91: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),       // 92: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),      // 93: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),        // 94: lockd.lease.v1.Grant
+	(*leasepb.Result)(nil),       // 95: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),     // 96: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),    // 97: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),        // 98: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil), // 99: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),      // 100: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),    // 101: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),      // 102: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),     // 103: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
 	13,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -7963,132 +8115,136 @@ var file_shard_proto_depIdxs = []int32{
 	19,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
 	20,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
 	21,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	75,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	86,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	84,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	83,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	80,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	81,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	88,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	76,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	88,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	86,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	85,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	81,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	82,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	90,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
 	14,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
 	16,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	11,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	57,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	58,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
 	22,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
 	23,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
 	10,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	9,   // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
-	91,  // 24: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	92,  // 25: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	31,  // 26: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	93,  // 27: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	32,  // 28: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	94,  // 29: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	95,  // 30: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	34,  // 31: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	74,  // 32: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	27,  // 33: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	28,  // 34: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	76,  // 35: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	87,  // 36: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	85,  // 37: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	82,  // 38: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	89,  // 39: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	26,  // 40: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	12,  // 41: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	35,  // 42: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	96,  // 43: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 44: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	97,  // 45: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	98,  // 46: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	29,  // 47: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	30,  // 48: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	99,  // 49: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	100, // 50: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 51: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	33,  // 52: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 53: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	101, // 54: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	94,  // 55: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	95,  // 56: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	99,  // 57: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	36,  // 58: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	37,  // 59: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	42,  // 60: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	62,  // 61: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	64,  // 62: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	65,  // 63: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	67,  // 64: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	68,  // 65: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	70,  // 66: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	71,  // 67: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	66,  // 68: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	57,  // 69: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	58,  // 70: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	61,  // 71: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	52,  // 72: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	47,  // 73: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	48,  // 74: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	44,  // 75: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	45,  // 76: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	59,  // 77: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	39,  // 78: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	50,  // 79: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	54,  // 80: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	55,  // 81: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	56,  // 82: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	69,  // 83: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	49,  // 84: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	46,  // 85: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	53,  // 86: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	99,  // 87: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	50,  // 88: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	51,  // 89: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	50,  // 90: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	51,  // 91: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	53,  // 92: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	54,  // 93: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	99,  // 94: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	56,  // 95: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	56,  // 96: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 97: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 98: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	63,  // 99: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 100: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	55,  // 101: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	99,  // 102: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 103: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	69,  // 104: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 105: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	55,  // 106: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	56,  // 107: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	72,  // 108: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	63,  // 109: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	69,  // 110: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	55,  // 111: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	56,  // 112: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	49,  // 113: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	46,  // 114: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	53,  // 115: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	54,  // 116: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	43,  // 117: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	40,  // 118: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	60,  // 119: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	41,  // 120: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	63,  // 121: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	69,  // 122: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	55,  // 123: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	56,  // 124: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	56,  // 125: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	99,  // 126: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	99,  // 127: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 128: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	129, // [129:129] is the sub-list for method output_type
-	129, // [129:129] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	84,  // 24: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	93,  // 25: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	94,  // 26: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	31,  // 27: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	95,  // 28: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	32,  // 29: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	96,  // 30: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	97,  // 31: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	34,  // 32: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	75,  // 33: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	27,  // 34: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	28,  // 35: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	77,  // 36: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	89,  // 37: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	87,  // 38: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	83,  // 39: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	91,  // 40: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	26,  // 41: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	12,  // 42: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	35,  // 43: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	98,  // 44: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 45: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	99,  // 46: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	100, // 47: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	29,  // 48: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	30,  // 49: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	101, // 50: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	102, // 51: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 52: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	33,  // 53: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 54: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	103, // 55: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	96,  // 56: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	97,  // 57: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	101, // 58: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	36,  // 59: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	37,  // 60: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	42,  // 61: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	63,  // 62: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	65,  // 63: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	66,  // 64: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	68,  // 65: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	69,  // 66: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	71,  // 67: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	72,  // 68: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	67,  // 69: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	58,  // 70: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	59,  // 71: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	62,  // 72: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	53,  // 73: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	48,  // 74: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	49,  // 75: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	44,  // 76: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	45,  // 77: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	60,  // 78: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	47,  // 79: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	39,  // 80: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	51,  // 81: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	55,  // 82: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	56,  // 83: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	57,  // 84: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	70,  // 85: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	50,  // 86: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	46,  // 87: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	54,  // 88: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	101, // 89: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	46,  // 90: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	61,  // 91: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	51,  // 92: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	52,  // 93: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	51,  // 94: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	52,  // 95: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	54,  // 96: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	55,  // 97: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	101, // 98: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	57,  // 99: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	57,  // 100: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 101: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 102: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	64,  // 103: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 104: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	56,  // 105: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	101, // 106: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 107: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	70,  // 108: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 109: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	56,  // 110: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	57,  // 111: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	73,  // 112: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	64,  // 113: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	70,  // 114: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	56,  // 115: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	57,  // 116: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	50,  // 117: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	46,  // 118: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	54,  // 119: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	55,  // 120: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	43,  // 121: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	40,  // 122: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	61,  // 123: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	41,  // 124: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	64,  // 125: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	70,  // 126: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	56,  // 127: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	57,  // 128: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	57,  // 129: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	101, // 130: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	101, // 131: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 132: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -8123,6 +8279,7 @@ func file_shard_proto_init() {
 		(*Request_Acquire)(nil),
 		(*Request_FullNotice)(nil),
 		(*Request_ConfirmLease)(nil),
+		(*Request_Checkpoint)(nil),
 	}
 	file_shard_proto_msgTypes[18].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
@@ -8162,6 +8319,7 @@ func file_shard_proto_init() {
 		(*SystemCommand_ShortenGrantPause)(nil),
 		(*SystemCommand_RaiseLongestTtl)(nil),
 		(*SystemCommand_PinLeader)(nil),
+		(*SystemCommand_CheckpointCountdowns)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -8169,7 +8327,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   84,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -58,6 +58,8 @@ func (s *StateMachine) applyCommand(index uint64, cmd *shardpb.SystemCommand) *s
 		return s.raiseLongestTTL(op.RaiseLongestTtl)
 	case *shardpb.SystemCommand_PinLeader:
 		return s.pinLeader(index, op.PinLeader)
+	case *shardpb.SystemCommand_CheckpointCountdowns:
+		return s.checkpointCountdowns(op.CheckpointCountdowns)
 	}
 	return refusedResult("", "unknown operation")
 }

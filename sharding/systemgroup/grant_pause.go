@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"lockd/consensus"
 	"lockd/sharding/shardpb"
 )
 
@@ -14,48 +13,14 @@ import (
 // acquire refuses it.
 
 // grantPauseStep is the part of a pause after which the system group's leader notes what is
-// left. A change of the leader prolongs a pause by one step at most.
+// left. The failure of a leader prolongs a pause by one step at most.
 const grantPauseStep = time.Minute
 
 // firstGrantPause is the number of the pause with which a restored cluster begins.
 const firstGrantPause = 1
 
-// countdown identifies a time that the leader of the system group measures on its monotonic clock. A
-// new leader measures it in full, so that none is too short (R-time). Another length begins it anew.
-type countdown struct {
-	ofLeaseKey bool // else of a grant pause
-	number     uint64
-	leftMs     int64
-}
-
-type countdowns map[countdown]time.Duration // when they end
-
-// collectExpired returns proposals to forget the lease keys whose grace is over, and to shorten the
-// pauses of which a step is over. wake is when to look again.
-func (s *StateMachine) collectExpired(now time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
-	measure := func(c countdown, lengthMs int64, cmd *shardpb.SystemCommand) {
-		end, isRunning := s.countdowns[c]
-		if !isRunning {
-			end = now + time.Duration(lengthMs)*time.Millisecond
-		}
-		if now >= end {
-			proposals = append(proposals, consensus.Proposal{Data: shardpb.MustMarshal(cmd), RequiredTerm: s.term, Done: func(any, error) {}})
-			end = now + systemRetryPause
-		}
-		s.countdowns[c], wake = end, consensus.EarlierTime(wake, end)
-	}
-	for _, k := range s.State.OldLeaseKeys {
-		if hasNoGrace(k) {
-			continue
-		}
-		measure(countdown{true, k.Number, k.GraceMs}, k.GraceMs, &shardpb.SystemCommand{Op: &shardpb.SystemCommand_ForgetLeaseKey{ForgetLeaseKey: &shardpb.ForgetLeaseKey{Number: k.Number}}})
-	}
-	for _, p := range s.State.GrantPauses {
-		if step := min(p.LeftMs, grantPauseStep.Milliseconds()); !p.Waits {
-			measure(countdown{false, p.Number, p.LeftMs}, step, newPauseCommand(&shardpb.ShortenGrantPause{Number: p.Number, LeftMs: p.LeftMs - step}))
-		}
-	}
-	return proposals, wake
+func pauseStepMillis(p *shardpb.GrantPause) int64 {
+	return min(p.LeftMs, grantPauseStep.Milliseconds())
 }
 
 func newPauseCommand(c *shardpb.ShortenGrantPause) *shardpb.SystemCommand {

@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -11,7 +12,7 @@ import (
 )
 
 // The balance of leaders must not undo an operator's choice immediately. So the choice is logged as a pin, which
-// also reaches the next controller. Each controller measures the time of a pin in full, so that none is too short.
+// also reaches the next controller.
 
 const (
 	// LeaderPinFormat is the first format with pins.
@@ -58,7 +59,7 @@ func (w *worker) endExpiredPins() {
 	}
 	for _, p := range pins {
 		if _, isKnown := w.pinEndsAt[p.Number]; !isKnown {
-			w.pinEndsAt[p.Number] = w.now + leaderPinDuration
+			w.pinEndsAt[p.Number] = w.now + cmp.Or(time.Duration(p.LeftMs)*time.Millisecond, leaderPinDuration)
 		}
 		if w.isDue(w.pinEndsAt[p.Number]) && w.isReady() {
 			w.proposeCommand(newPinCommand(&shardpb.PinLeader{Group: p.Group, Expired: p.Number}))

@@ -44,7 +44,8 @@ func (s *StateMachine) rotateLeaseKey(index uint64, c *shardpb.RotateLeaseKey) *
 	default:
 		for _, k := range s.State.OldLeaseKeys {
 			if hasNoGrace(k) || len(k.Leases) > 0 && k.GraceMs > c.GraceMs {
-				edited(&s.State.OldLeaseKeys, k).GraceMs = c.GraceMs
+				shortened := edited(&s.State.OldLeaseKeys, k)
+				shortened.GraceMs, shortened.LeftMs = c.GraceMs, min(k.LeftMs, c.GraceMs)
 			}
 		}
 		s.State.OldLeaseKeys = append(slices.Clone(s.State.OldLeaseKeys), &shardpb.LeaseKey{Number: s.State.LeaseKey, Secret: s.State.Secret, GraceMs: c.GraceMs})
@@ -57,7 +58,8 @@ func (s *StateMachine) rotateLeaseKey(index uint64, c *shardpb.RotateLeaseKey) *
 func (s *StateMachine) extendLeaseKey(number uint64, graceMs int64) {
 	k := find(s.State.OldLeaseKeys, func(k *shardpb.LeaseKey) bool { return k.Number == number })
 	if k != nil && k.GraceMs < graceMs {
-		edited(&s.State.OldLeaseKeys, k).GraceMs = graceMs // its countdown starts again, in full
+		extended := edited(&s.State.OldLeaseKeys, k)
+		extended.GraceMs, extended.LeftMs = graceMs, 0 // its countdown starts again, in full
 	}
 }
 

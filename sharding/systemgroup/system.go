@@ -52,6 +52,7 @@ type StateMachine struct {
 	raiseRetryAt      time.Duration      // of raiseOldNodes
 	controller        *clusterController // nil unless this replica leads
 	countdowns        countdowns         // of the term in which this replica leads
+	handOvers         []*handOver
 
 	// policy and authorities are decoded from these parts of the state.
 	policy             *access.Policy
@@ -207,8 +208,10 @@ func (s *StateMachine) publishTopology() {
 
 // Query implements consensus.StateMachine. Nodes route requests by the published Topology,
 // not by queries.
-func (s *StateMachine) Query(_, _ time.Duration, q any) any {
+func (s *StateMachine) Query(now, _ time.Duration, q any) any {
 	switch q := q.(type) {
+	case routing.CheckpointQuery:
+		return s.checkpointAll(now)
 	case *shardpb.ChangesQuery:
 		c := &shardpb.Changes{Changes: s.State.Changes, Moves: s.State.Moves, Epoch: s.State.Epoch, Index: s.State.Index}
 		for _, g := range s.State.Groups {
@@ -243,6 +246,10 @@ func (s *StateMachine) StartLeading(now time.Duration, term uint64) {
 // StopLeading implements consensus.StateMachine.
 func (s *StateMachine) StopLeading() {
 	s.controller.stop()
+	for _, h := range s.handOvers {
+		h.promise.Settle(nil, routing.ErrLeaderChanged)
+	}
+	s.handOvers = nil
 	s.term, s.bootstrapProposed, s.controller = 0, false, nil
 }
 
@@ -257,7 +264,9 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 	case s.State.Cluster != "":
 		proposals, wake = s.controller.collectProposals(now)
 		expired, next := s.collectExpired(now)
-		return append(proposals, expired...), consensus.EarlierTime(wake, next)
+		checkpoints, deadline := s.collectCheckpoints(now)
+		wake = consensus.EarlierTime(wake, consensus.EarlierTime(next, deadline))
+		return slices.Concat(proposals, expired, checkpoints), wake
 	case now < s.bootstrapRetryAt:
 		return nil, s.bootstrapRetryAt
 	}

@@ -53,6 +53,10 @@ func validateSystem(cmd *shardpb.SystemCommand) error {
 		if k := op.RotateLeaseKey; k.GetNumber() == 0 || len(k.Secret) != leaseKeyBytes || k.GraceMs <= 0 {
 			return errors.New("a new lease key has no number, no secret or no grace")
 		}
+	case *shardpb.SystemCommand_CheckpointCountdowns:
+		if !hasTimeLeft(op.CheckpointCountdowns) {
+			return errors.New("a checkpoint leaves no time")
+		}
 	case *shardpb.SystemCommand_OpenMove:
 		return validateRanges(op.OpenMove.GetMove().GetRanges())
 	case *shardpb.SystemCommand_EndMove:

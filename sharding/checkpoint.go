@@ -1,0 +1,50 @@
+package sharding
+
+import (
+	"context"
+	"sync"
+
+	"lockd/consensus"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// checkpointQueryFormat is the first format whose nodes all know shardpb.CheckpointQuery.
+const checkpointQueryFormat = 6
+
+// checkpointUntransferred has the remaining time of all timers logged in the groups that this node will not hand over,
+// because it is about to stop (R25). That includes the groups that it follows: if the whole cluster is stopping, their
+// leaders may have no quorum left when their own turn comes.
+func (n *Node) checkpointUntransferred(ctx context.Context, done *sync.WaitGroup) {
+	t, connected := n.core.AdoptedTopology.Current(), n.connectedNodes()
+	if t == nil {
+		return
+	}
+	for _, g := range n.sortedGroups() {
+		status := g.Status()
+		mayQuery := status.IsLeading || t.ClusterFormat >= checkpointQueryFormat
+		if !mayQuery || !canCommit(status, connected) || n.successor(g, 0) != 0 {
+			continue
+		}
+		done.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, n.core.ScaleTimeout(routing.MaxCheckpointDelay))
+			defer cancel()
+			_, err := queryGroup[*shardpb.SystemApplied](ctx, n.Router, g.ID(), &shardpb.CheckpointQuery{})
+			if err != nil {
+				// The next leader only gives the timers more time.
+				n.cfg.Logger.Debug().Err(err).Uint64("group", uint64(g.ID())).Msg("cannot checkpoint the timers")
+			}
+		})
+	}
+}
+
+// canCommit reports whether the leader of a group and a majority of its voters are connected.
+func canCommit(status consensus.ReplicaStatus, connected map[consensus.NodeID]bool) bool {
+	up := 0
+	for _, voter := range status.Voters {
+		if connected[voter] {
+			up++
+		}
+	}
+	return connected[status.Leader] && up > len(status.Voters)/2
+}

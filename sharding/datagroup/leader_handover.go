@@ -1,0 +1,88 @@
+package datagroup
+
+import (
+	"container/heap"
+	"time"
+
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// Before a planned change of leader, and before a node stops, the leader logs the remaining time of its timers, so that
+// the next leader continues them (R25). Waits need no checkpoint: the serving node sends each one again with the rest
+// of its time.
+
+const (
+	// maxCheckpointAge is the age up to which a checkpoint is not repeated for a hand-over.
+	maxCheckpointAge = 100 * time.Millisecond
+	// maxRepeatedTime is the time that a hand-over may add to a lease that is being renewed. A checkpoint of a lease
+	// costs a second entry at its next keepalive.
+	maxRepeatedTime = time.Second
+)
+
+// checkpointAll responds to a CheckpointQuery when the checkpoints are applied, or after routing.MaxCheckpointDelay.
+// It takes O(n), as the start of the next leader does.
+func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
+	l := c.leader
+	l.now = now
+	limit := l.shard.requests.ScaleTimeout(routing.MaxCheckpointDelay)
+	l.timers.leaseTimers.queueForHandOver(now, limit)
+	l.timers.lockDelayTimers.queueForHandOver(now, limit)
+	l.timers.promiseTimers.expireAll(now)
+	if c.areCheckpointsApplied() {
+		return queryReply{message: &shardpb.SystemApplied{}}
+	}
+	d := l.newPromise(routing.ErrLeaderChanged)
+	c.awaitedCheckpoints = append(c.awaitedCheckpoints, d)
+	l.scheduleTask(limit, func() { d.Settle(&shardpb.SystemApplied{}, nil) })
+	return queryReply{pending: d}
+}
+
+// continueHandOver responds to the CheckpointQueries if nothing is left to log.
+func (c *leaderCheckpoints) continueHandOver() {
+	if len(c.awaitedCheckpoints) == 0 || !c.areCheckpointsApplied() {
+		return
+	}
+	for _, d := range c.awaitedCheckpoints {
+		d.Settle(&shardpb.SystemApplied{}, nil)
+	}
+	c.awaitedCheckpoints = nil
+}
+
+func (c *leaderCheckpoints) areCheckpointsApplied() bool {
+	l := c.leader
+	nextPromiseAt := l.timers.promiseTimers.firstCheckAt()
+	isPromiseDue := l.mayCheckpointPromises() && nextPromiseAt != 0 && nextPromiseAt <= l.now
+	queued := len(l.timers.leaseTimers.dueCheckpoints) + len(l.timers.lockDelayTimers.dueCheckpoints)
+	return !isPromiseDue && queued+l.openEntries.checkpoints+l.openEntries.promises == 0
+}
+
+// queueForHandOver queues a checkpoint of each timer that the next leader would start with too much time. Silent
+// leases come first, in case the limit does not suffice for all: others are probably waiting for their locks.
+func (t *timerHeap[K]) queueForHandOver(now, limit time.Duration) {
+	t.handOverUntil = now + limit
+	var renewed []*leaderTimer[K]
+	for _, tm := range t.heap {
+		switch {
+		case now-tm.checkpointedAt <= maxCheckpointAge:
+		case tm.isSilent(now):
+			t.dueCheckpoints = append(t.dueCheckpoints, tm)
+		case t.isDueForHandOver(now, tm):
+			renewed = append(renewed, tm)
+		}
+	}
+	t.dueCheckpoints = append(t.dueCheckpoints, renewed...)
+}
+
+// isDueForHandOver reports whether a lease needs a checkpoint although it is not silent.
+func (t *timerHeap[K]) isDueForHandOver(now time.Duration, tm *leaderTimer[K]) bool {
+	return now < t.handOverUntil && now-tm.lastKeepaliveAt >= maxRepeatedTime
+}
+
+// expireAll makes all timers due.
+func (t *timerHeap[K]) expireAll(now time.Duration) {
+	for _, tm := range t.heap {
+		tm.expiresAt, tm.nextCheckAt = now, now
+	}
+	heap.Init(t)
+}
