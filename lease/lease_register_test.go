@@ -3,6 +3,8 @@ package lease
 import (
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/lease/leasepb"
 )
 
@@ -59,4 +61,69 @@ func registrationText(r *leasepb.Result) (text string) {
 			g.Ticket, g.Number, g.Owner, g.OneShot, g.MayHaveKeysAtHome)
 	}
 	return text
+}
+
+// storedKey returns the hash under which the key of an acquire is stored, or zero.
+func storedKey(cmd *leasepb.Command) KeyHash {
+	if cmd.Key == nil {
+		return KeyHash{}
+	}
+	return KeyHash(acquire{cmd.GetAcquire()}.scopedKey(cmd.Key).Hash)
+}
+
+// acquireInLockGroup returns an acquire that continues like the router's: with a registration, and with another
+// send. Both may be delayed, and arrive twice.
+func (w *world) acquireInLockGroup(cmd *leasepb.Command) message {
+	a := cmd.GetAcquire()
+	m := message{hash: KeyHomeHash(cmd), cmd: cmd}
+	isContinued := false // the router gets one response for each send
+	resend := func(r *leasepb.Result) {
+		if r.Code != leasepb.Code_OK || isContinued {
+			return
+		}
+		isContinued = true
+		again := proto.CloneOf(cmd)
+		again.GetAcquire().Registration = r.Registration
+		w.sometimesAtOnce(func() { w.send(w.acquireInLockGroup(again)) })
+	}
+	m.then = func(r *leasepb.Result) {
+		switch {
+		case r.Code == leasepb.Code_NEEDS_REGISTRATION && !isContinued:
+			if a.Registration != nil {
+				w.seen["ticket invalidated"]++
+			}
+			register := message{hash: IDFromBytes(a.Lease).HomeHash(), cmd: RegisterCommand(cmd, r.Ticket), then: resend}
+			w.sometimesAtOnce(func() { w.send(register) })
+		case r.Code == leasepb.Code_OK && r.IsLeaseRemote:
+			w.seen["registered lease granted"]++
+		case r.Code == leasepb.Code_QUEUED && r.IsLeaseRemote:
+			w.seen["registered lease queued"]++
+		}
+		if cmd.Key != nil && ResultError(r) == nil {
+			w.keys = append(w.keys, message{hash: m.hash, cmd: cmd})
+		}
+	}
+	return m
+}
+
+func (w *world) removeIdleLeases(at int) {
+	s, op := w.groups[at].state, &leasepb.RemoveIdleLeases{}
+	for k := range s.derived.remoteLeaseNamespaces.Scan {
+		op.Leases = append(op.Leases, &leasepb.EmptyRemoteLease{Lease: k.lease[:], Namespace: k.namespace})
+	}
+	w.apply(at, &leasepb.Command{Term: 1, Op: &leasepb.Command_RemoveIdleLeases{RemoveIdleLeases: op}})
+	if s.derived.remoteLeaseNamespaces.Len() < len(op.Leases) {
+		w.seen["idle lease removed"]++
+	}
+}
+
+// auditRegistrations checks that the end of a lease reaches every namespace in which it can be granted locks (R29).
+func (w *world) auditRegistrations(at int, cmd *leasepb.Command) {
+	for _, g := range w.groups {
+		for k := range g.state.derived.remoteLeaseNamespaces.Scan {
+			if g.state.leaseRecord(k.lease).isRegistered && !w.home(k.lease).ListsNamespace(k.lease, k.namespace) {
+				w.t.Fatalf("group %d after %v: %v is registered for %s, and its home does not know", at, cmd, k.lease, k.namespace)
+			}
+		}
+	}
 }

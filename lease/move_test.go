@@ -36,7 +36,7 @@ func TestMoves(t *testing.T) {
 		"thaw refused", "discard refused", "thaw before freeze", "damaged range refused", "request cut by a move", "holder moved", "waiter moved", "intent moved",
 		"transaction moved", "commit moved", "ended lease moved", "key moved", "lock-delay moved", "remote lease moved", "lease became remote", "home merged with remote lease",
 		"remote lease merged with home", "finished by a move", "dropped by a move", "restarted by a freeze", "restarted by a merge", "dangling lease removed",
-		"lease and its lock move at once",
+		"lease and its lock move at once", "request separated from its lease",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
@@ -362,7 +362,11 @@ func (w *world) noteSides(s *State, cmd *leasepb.Command) {
 	s.derived.lockEntries.Scan(func(p *lockEntry) bool {
 		home, at := m.ranges.containsHash(p.lease.HomeHash()), m.ranges.containsHash(HashNamespace(p.lock.namespace))
 		if p.isWaiting() && home != at && s.OwnsHash(p.lease.HomeHash()) && s.queuedRequest(p.arrivalNumber).transactionID == (TransactionID{}) {
-			w.seen["request cut by a move"]++
+			if s.queuedRequest(p.arrivalNumber).isForLockGroup() {
+				w.seen["request separated from its lease"]++
+			} else {
+				w.seen["request cut by a move"]++
+			}
 		}
 		return true
 	})

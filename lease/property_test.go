@@ -460,6 +460,7 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 		cmd.Op = &leasepb.Command_ForgetKeys{ForgetKeys: forget}
 	}
 	if a := cmd.GetAcquire(); a != nil {
+		a.ForLockGroup = IsForOneNamespace(a) && rapid.Bool().Draw(t, "for the lock's group")
 		a.Owner = rapid.SampledFrom([]string{"", "", "ann", "robert"}).Draw(t, "owner")
 		if value := rapid.SampledFrom([]string{"", "", "1", "longer"}).Draw(t, "metadata"); value != "" {
 			a.Metadata = []*leasepb.MetadataPair{{Key: "k", Value: value}}

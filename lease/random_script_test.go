@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"lockd/internal/testing/soak"
@@ -67,7 +68,7 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 		resize := pick("", " resize")
 		delay := pick("", " delay=0s", " delay=1m")
 		key := pick("", "", fmt.Sprintf(" key=k%d", r.IntN(4)), fmt.Sprintf(" numbered attempt=2/%d try=%d heard=%d", r.IntN(6), r.IntN(4), r.IntN(12)))
-		switch r.IntN(21) {
+		switch r.IntN(25) {
 		case 0:
 			line = "create " + local + delay
 		case 1, 2, 3:
@@ -123,6 +124,17 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 				pick("", "jobs/p ", "jobs/q,far/x,jobs/p "), pick(local, remote), step, 1+r.IntN(8), r.IntN(8))
 		case 20:
 			line = pick("checkpoint "+local+" promise left=1m", "release jobs/p "+pick(local, remote)+" withdrawn"+key)
+		case 21, 22, 23:
+			w := lockText()
+			if !strings.Contains(w, "permit") {
+				resize = ""
+			}
+			registration := fmt.Sprintf(" ticket=%d number=%d of=fred", s.state.counter+uint64(r.IntN(2)), number)
+			line = fmt.Sprintf("acquire %s %s here%s%s%s%s", w, pick(local, remote+" ns=far", remote+" ns=far"),
+				pick("", registration, registration), resize, wait, key)
+		case 24:
+			line = fmt.Sprintf("cancel %s %s reason=%s hold=%d%s attempt=2/%d try=%d", pick(locks...), pick(local, remote),
+				pick("wait", "client", "node"), r.IntN(2), pick("", " numbered"), r.IntN(6), r.IntN(4))
 		}
 		s.command(line)
 		for range 50 {

@@ -37,6 +37,7 @@ func TestTransactions(t *testing.T) {
 		"one-shot lease ended by its last release elsewhere", "keyed transaction replayed", "queued prepare granted", "queued prepare superseded",
 		"commit with home group 1", "intents made by the first entry", "commit of an ended lease finished", "release blocked by an intent", "drop of an intent starts a lock-delay",
 		"release in several entries", "proceeded",
+		"registered lease granted", "registered lease queued", "ticket invalidated", "idle lease removed",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
@@ -431,6 +432,7 @@ func (w *world) audit(at int, cmd *leasepb.Command) {
 		}
 		w.t.Fatalf("group %d after %v: lease %v has lost %v:%d", at, cmd, held.lease, held.lock, token)
 	}
+	w.auditRegistrations(at, cmd)
 	for id := range w.over {
 		if !w.over[id] {
 			continue
@@ -662,6 +664,7 @@ func (w *world) step() {
 		"acquire", "acquire", "acquire", "acquire", "again", "deliver", "deliver", "deliver", "deliver", "deliver", "deliver",
 		"prepare", "commit", "commit", "drive", "drive", "drive", "drive", "decide", "inquire", "inquire", "finish", "finish", "drop",
 		"create", "release", "release", "let go", "let go", "release all", "force", "end", "expire", "open", "cancel", "forget", "restore",
+		"acquire", "idle",
 	}).Draw(t, "step")
 	if w.holding && slices.Contains(heldBack, kind) {
 		return
@@ -674,7 +677,7 @@ func (w *world) step() {
 			m := rapid.SampledFrom(w.keys).Draw(t, "keyed")
 			again := proto.CloneOf(m.cmd)
 			a := again.GetAcquire()
-			a.Attempt = w.attempt(KeyHash(again.Key.Hash))
+			a.Attempt = w.attempt(storedKey(again))
 			if a.OneShot != nil { // a repeated request creates a new id
 				id := w.newLease(a.Locks[0].Namespace)
 				a.Lease = id[:]
@@ -797,6 +800,8 @@ func (w *world) step() {
 		}
 	case "forget":
 		w.forget(at)
+	case "idle":
+		w.removeIdleLeases(at)
 	case "restore":
 		restored, err := DecodeSnapshot(bytes.NewReader(encode(t, w.twins[at].Snapshot())))
 		if err != nil {
@@ -911,12 +916,16 @@ func (w *world) acquire() {
 	}
 	a.Lease = id[:]
 	cmd := &leasepb.Command{AtUnixMs: int64(w.index), Op: &leasepb.Command_Acquire{Acquire: a}}
-	var hash KeyHash
+	a.ForLockGroup = IsForOneNamespace(a) && rapid.IntRange(0, 2).Draw(t, "for the lock's group") > 0
 	if rapid.IntRange(0, 3).Draw(t, "keyed") == 0 {
-		hash = hashText(fmt.Sprintf("key %d", w.attempts))
+		hash := hashText(fmt.Sprintf("key %d", w.attempts))
 		cmd.Key = &leasepb.IdempotencyKey{Hash: hash[:], BodyHash: hash[:]}
 	}
-	a.Attempt = w.attempt(hash)
+	a.Attempt = w.attempt(storedKey(cmd))
+	if a.ForLockGroup {
+		w.deliver(w.acquireInLockGroup(cmd))
+		return
+	}
 	m := message{hash: id.HomeHash(), cmd: cmd}
 	if r := w.apply(w.groupOf(m.hash), cmd); cmd.Key != nil && (r.Code == leasepb.Code_OK || r.Code == leasepb.Code_QUEUED) {
 		w.keys = append(w.keys, m)

@@ -48,7 +48,9 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 	}
 	// A remote lease that stays idle must not list the namespace because of late messages: the lease
 	// may have ended, and this group would grant it locks.
-	if l.isRemote && (isHolder || !l.staysIdle && cmd.Commit && len(mine) > 0) {
+	// Neither must one that can be registered (R29).
+	mayGrantAlone := l.staysIdle || s.format >= RegistrationFormat
+	if l.isRemote && (isHolder || !mayGrantAlone && cmd.Commit && len(mine) > 0) {
 		s.listNamespace(l, cmd.Namespace, cmd.DecisionNumber)
 	}
 	s.noteRemoteRelease(l, cmd.Namespace)
