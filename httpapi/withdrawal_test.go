@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
-	"lockd/internal/access"
 	"lockd/lease"
+	"lockd/lease/leasepb"
 )
 
 func TestWithdrawalHasTheKeyOfItsAcquire(t *testing.T) {
@@ -47,15 +47,13 @@ func TestRefusedWithdrawalsExecuteNothing(t *testing.T) {
 	n.ask("POST", acquirePath+"?cancel=true", `{"lease":"`+fakeID.String()+`.AAAAAAAAAAAAAAAAAAAAAA"}`, idempotencyHeader, "k").
 		wantProblem(http.StatusNotFound, "lease_not_found")
 
-	policy := adminPolicy()
-	policy.Grants = []access.Grant{{Name: access.Anyone, Rules: access.Rules{{Verb: access.Lock, Namespace: "data"}}}}
-	svc.setPolicy(policy)
+	text, token := tokenFor(1, "ci", "lock:data")
+	svc.setPolicy(policyOf(token))
 	n = start(t, svc)
 	const locks = `{"locks":[{"namespace":"data","lock":"a"},{"namespace":"jobs","lock":"b"}]}`
 	for path, body := range map[string]string{acquirePath: "", multiAcquire: locks} {
-		if a := n.ask("POST", path+"?cancel=true", body, idempotencyHeader, "k"); a.object()["needs"] == nil {
-			t.Errorf("%s without a rule: %s", path, a.text)
-		}
+		n.ask("POST", path+"?cancel=true", body, append(bearer(text), idempotencyHeader, "k")...).
+			wantProblem(http.StatusForbidden, "forbidden")
 	}
 	if len(svc.commands) > 0 {
 		t.Errorf("executed %v", svc.commands)
@@ -82,7 +80,7 @@ func TestCancelledWaitSaysSo(t *testing.T) {
 	svc := new(fakeService)
 	n := start(t, svc)
 	for isCancelled, want := range map[bool]any{true: true, false: nil} {
-		svc.fail(&lease.LockHeldError{Cancelled: isCancelled})
+		svc.fail(lease.ResultError(&leasepb.Result{Code: leasepb.Code_LOCK_HELD, Detail: "why", WaitCancelled: isCancelled}))
 		if p := n.ask("POST", acquirePath, "").wantProblem(http.StatusConflict, "lock_held"); p["cancelled"] != want {
 			t.Errorf("cancelled is %v, want %v", p["cancelled"], want)
 		}

@@ -20,6 +20,7 @@ func TestResultError(t *testing.T) {
 		leasepb.Code_GROUP_FULL:           ErrGroupFull,
 		leasepb.Code_TOO_MANY_LEASES:      ErrTooManyLeases,
 		leasepb.Code_IDEMPOTENCY_MISMATCH: ErrIdempotencyMismatch,
+		leasepb.Code_WITHDRAWN:            ErrWithdrawn,
 		leasepb.Code_WRONG_GROUP:          ErrWrongGroup,
 		leasepb.Code_SPANS_GROUPS:         ErrRefused,
 		leasepb.Code_NEEDS_TRANSACTION:    ErrRefused,
