@@ -18,6 +18,11 @@
 //
 // A state is bad if the lease has ended before the time that its client relies on.
 //
+// # A changed TTL
+//
+// ExploreChangedTTL is a second model of the same lease. Its TTL changes, the leader counts the promise down (R6), and
+// a planned hand-over must add no time. A leader there knows immediately that it is deposed.
+//
 // # Simplifications
 //
 // One keepalive is under way at a time. Clocks run at the same rate. A new leader starts
