@@ -83,6 +83,11 @@ func force(call, ret int64, o Outcome, ended ...int64) Operation {
 	return op
 }
 
+// withdrawal withdraws an acquire like that of got, with the key "k".
+func withdrawal(call, ret int64) Operation {
+	return on(call, ret, Operation{Kind: KindWithdraw, Outcome: OutcomeDone, IdempotencyKey: "k", IsOneShot: true})
+}
+
 // leaseThatEnds creates the lease "a" in a namespace and revokes it. Its wait for jobs/one is told so, but a later
 // read shows it as the holder.
 func leaseThatEnds(home string) []Operation {
@@ -168,6 +173,7 @@ func TestGoodHistories(t *testing.T) {
 		"a grant to a lease of another group that has ended":      leaseThatEnds("elsewhere"),
 		"an undelivered grant with a key is taken back, and the retry starts again": {
 			key("k", lost(0, "a")), read(20, 30, 1, Holder{"a0", "a", ModeExclusive, 0, 1}), key("k", got(40, 50, "a", 2))},
+		"a withdrawal takes back a delivered grant": {key("k", got(0, 10, "a", 1)), withdrawal(20, 30), got(40, 50, "b", 2)},
 		"a stale read": {got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), on(40, 50, Operation{Kind: KindRead, Outcome: OutcomeDone, IsStale: true, Answer: Answer{Holders: []Holder{held("a", 1)}}})},
 		"verify": {got(0, 10, "a", 1), on(20, 30, Operation{Kind: KindVerify, Outcome: OutcomeDone, Token: 1, Answer: Answer{IsValid: true}}),
 			release(40, 50, "a", 1, OutcomeReleased), on(45, 60, Operation{Kind: KindVerify, Outcome: OutcomeDone, Token: 1})},
@@ -230,6 +236,11 @@ func TestBadHistories(t *testing.T) {
 		{"an ended lease holds a lock at its home", "S6", leaseThatEnds("jobs")},
 		{"a delivered grant with a key is taken back", "S3", []Operation{
 			key("k", lost(0, "a")), key("k", got(20, 30, "a", 1)), event(50, EventReleased, "a", 1)}},
+		{"a grant outlives its withdrawal", "S6", []Operation{
+			key("k", lost(0, "a")), withdrawal(20, 30), read(40, 50, 1, held("a", 1))}},
+		{"a grant after its withdrawal", "S3", []Operation{withdrawal(0, 10), key("k", got(20, 30, "a", 1))}},
+		{"a withdrawal ends the grant of another request", "S3", []Operation{
+			key("k", got(0, 10, "a", 1)), got(5, 15, "a", 1), withdrawal(20, 30), event(30, EventReleased, "a", 1)}},
 		{"a grant in another mode than requested", "R13", []Operation{lost(0, "a"), read(20, 30, 1, Holder{"a", "a", ModeShared, 0, 1})}},
 		{"refused because of a lock-delay before the lease can have expired", "S3", []Operation{
 			got(0, 10, "a", 1), event(500, EventExpired, "a", 1), on(510, 520, Operation{Kind: KindAcquire, Outcome: OutcomeBlocked})}},

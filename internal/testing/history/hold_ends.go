@@ -98,6 +98,10 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 			// The groups of other namespaces learn of the end later.
 			return mayHaveHappened
 		}
+	case KindWithdraw:
+		if isSameLock && op.Outcome != OutcomeNotDone && f.mayTakeBack(*op, g) {
+			return mayHaveHappened
+		}
 	case KindAcquire:
 		if !isSameLock || op.IdempotencyKey != "" && g.isAnswered() {
 			break
@@ -112,6 +116,35 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 		}
 	}
 	return didNotHappen
+}
+
+// mayTakeBack reports whether a withdrawal may end a grant: its acquire may have got the grant, and no acquire that is
+// not withdrawn has (R30).
+func (f *lockHistory) mayTakeBack(withdrawal Operation, g *knownGrant) bool {
+	reliesOnGrant := func(acquire Operation) bool {
+		return g.isAnswerOf(acquire) && !slices.ContainsFunc(f.lockOperations, acquire.isWithdrawnBy)
+	}
+	isWithdrawn := func(acquire Operation) bool { return acquire.isWithdrawnBy(withdrawal) }
+	return slices.ContainsFunc(g.possibleAcquires, isWithdrawn) && !slices.ContainsFunc(g.possibleAcquires, reliesOnGrant)
+}
+
+func (o Operation) isWithdrawnBy(other Operation) bool {
+	return other.Kind == KindWithdraw && other.Client == o.Client && other.IdempotencyKey == o.IdempotencyKey
+}
+
+// endByWithdrawal limits the end of a hold to the first acknowledged withdrawal of its acquire. It does so only for a
+// one-shot lease, of which no other request can rely on the hold.
+func (f *lockHistory) endByWithdrawal(g *knownGrant) {
+	for _, op := range f.lockOperations {
+		if op.Kind != KindWithdraw || op.Outcome != OutcomeDone || !op.IsOneShot || op.ReturnedAt >= g.holdEnd.latestAt {
+			continue
+		}
+		isOther := func(acquire Operation) bool { return !acquire.isWithdrawnBy(op) }
+		if !slices.ContainsFunc(g.possibleAcquires, isOther) {
+			g.holdEnd.latestAt = op.ReturnedAt
+			g.holdEnd.explainedBy = append(g.holdEnd.explainedBy, op)
+		}
+	}
 }
 
 // earliestExpiryOf returns the earliest time at which the expiry of its lease may end the
@@ -142,6 +175,7 @@ func (f *lockHistory) checkHoldEnd(g *knownGrant) error {
 		g.holdEnd.latestAt = last.ReturnedAt
 		g.holdEnd.explainedBy = append(g.holdEnd.explainedBy, last)
 	}
+	f.endByWithdrawal(g)
 	switch {
 	case g.holdEnd.earliestAt == NeverReturned && g.holdEnd.latestAt == NeverReturned:
 		g.holdEnd = nil

@@ -22,6 +22,9 @@ const (
 	// IdempotencyKey; Token if granted; Holders if refused. A multi-lock is recorded as one
 	// acquire with MayWait for each of its locks.
 	KindAcquire OperationKind = "acquire"
+	// KindWithdraw withdraws the acquire with the same Client and IdempotencyKey, and has its other fields too. The
+	// client ignores all grants of that acquire.
+	KindWithdraw OperationKind = "withdraw"
 	// KindRelease: Namespace, Lock, Lease, IdempotencyKey, Token. Token is that of the
 	// answer if the outcome is OutcomeReleased, otherwise that of the request (0: any).
 	KindRelease OperationKind = "release"
@@ -58,6 +61,7 @@ const (
 	OutcomeNotHolder Outcome = "not-holder" // 409 not_holder: not a holder at the time of the answer
 	OutcomeLeaseGone Outcome = "lease-gone" // 404 lease_not_found: ended at the time of the answer
 	OutcomeRejected  Outcome = "rejected"   // another refusal: certainly no change
+	OutcomeWithdrawn Outcome = "withdrawn"  // 409 withdrawn; recorded as unknown, since a grant may have come first
 	OutcomeNotDone   Outcome = "not-done"   // 503 unavailable: certainly not done
 	OutcomeUnknown   Outcome = "unknown"    // 504 outcome_unknown, or no answer
 	OutcomeDone      Outcome = "done"       // another operation succeeded
@@ -168,6 +172,6 @@ func (o Operation) String() string {
 func OutcomeOfProblem(code string) Outcome {
 	return cmp.Or(map[string]Outcome{
 		"lock_held": OutcomeRefused, "lease_not_found": OutcomeLeaseGone, "not_holder": OutcomeNotHolder,
-		"mode_conflict": OutcomeRejected, "unavailable": OutcomeNotDone,
+		"mode_conflict": OutcomeRejected, "unavailable": OutcomeNotDone, "withdrawn": OutcomeWithdrawn,
 	}[code], OutcomeUnknown)
 }

@@ -33,6 +33,8 @@ type trackedAcquire struct {
 	// released or the transaction ended.
 	stoppedWaitingAt time.Duration
 	calls            openCalls
+	firstSentAt      time.Duration
+	isWithdrawn      bool // a withdrawal was acknowledged, and no other request relies on the acquire
 }
 
 func (s *Sim) trackedAcquire(owner string) *trackedAcquire {
@@ -50,8 +52,8 @@ func (s *Sim) checkAndRecordEvent(a *trackedAcquire, e *lease.Event) {
 	// A participant learns of the commit before it learns of the lease's end, so it can
 	// still carry out the grant.
 	over := s.reference.grantRecord(grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}).isDecided && s.reference.leaseLifetime(e.Lease).endedAt != 0
-	if a.answeredNotDone && (e.Type == leasepb.EventType_EVENT_QUEUED && !a.mayBeTransaction || e.Type == leasepb.EventType_EVENT_ACQUIRED && !over) {
-		s.reportViolation("S6: acquire %s was refused, and later took effect: event %s of %s/%s", e.Owner, e.Type, e.Namespace, e.Lock)
+	if (a.answeredNotDone || a.isWithdrawn) && (e.Type == leasepb.EventType_EVENT_QUEUED && !a.mayBeTransaction || e.Type == leasepb.EventType_EVENT_ACQUIRED && !over) {
+		s.reportViolation("S6: acquire %s was refused or withdrawn, and later took effect: event %s of %s/%s", e.Owner, e.Type, e.Namespace, e.Lock)
 	}
 	if e.Type == leasepb.EventType_EVENT_QUEUED || e.Type == leasepb.EventType_EVENT_CANCELLED || e.Lock == pacedLockName {
 		return
@@ -120,20 +122,39 @@ func (s *Sim) checkAnswer(n *simulatedNode, cmd *leasepb.Command, by string, o *
 		if a.mayHaveEarlierAttempt || a.ownerIsShared || a.mayBeTransaction && a.lostLockByForce {
 			return
 		}
-		// Every client is told at once that a lease has ended. Its locks and queue entries go a
-		// little later if the entry that ends it has no budget left, and in other groups when
-		// its Drop arrives (R22). They do not contradict the answer.
-		hasEnded := func(id lease.ID) bool { return s.reference.leaseLifetime(id).endedAt != 0 }
-		held := 0
-		for id, locks := range a.heldLocks {
-			if !hasEnded(id) {
-				held += locks
-			}
-		}
-		if held != 0 || a.queueEntryCount > 0 && !a.mayBeTransaction && !hasEnded(lease.IDFromBytes(acquire.Lease)) {
+		if held, isQueued := s.effectsOf(a, lease.IDFromBytes(acquire.Lease)); held != 0 || isQueued {
 			s.reportViolation("S6: node %d answers %s to acquire %s, which holds %d locks and has %d queue entries", n.id, o.kind, by, held, a.queueEntryCount)
 		}
 		a.answeredNotDone = true
+	}
+}
+
+// effectsOf returns the number of locks that an acquire holds, and whether it waits.
+//
+// Every client is told at once that a lease has ended. Its locks and queue entries go a little later if the entry that
+// ends it has no budget left, and in other groups when its Drop arrives (R22). So they do not count.
+func (s *Sim) effectsOf(a *trackedAcquire, id lease.ID) (held int, isQueued bool) {
+	hasEnded := func(id lease.ID) bool { return s.reference.leaseLifetime(id).endedAt != 0 }
+	for holder, locks := range a.heldLocks {
+		if !hasEnded(holder) {
+			held += locks
+		}
+	}
+	return held, a.queueEntryCount > 0 && !a.mayBeTransaction && !hasEnded(id)
+}
+
+// checkWithdrawal is called when a node acknowledges a withdrawal. From then on the acquire holds nothing and does not
+// wait, unless another request of its lease may rely on it (R30).
+func (s *Sim) checkWithdrawal(owner string, id lease.ID) {
+	s.eventCounts["withdrawals"]++
+	a := s.trackedAcquire(owner)
+	if a.ownerIsShared || s.reference.leaseLifetime(id).lastJoinedAt >= a.firstSentAt {
+		return
+	}
+	a.isWithdrawn = true
+	if held, isQueued := s.effectsOf(a, id); held != 0 || isQueued {
+		s.reportViolation("R30: acquire %s is withdrawn, but holds %d locks and has %d queue entries",
+			owner, held, a.queueEntryCount)
 	}
 }
 

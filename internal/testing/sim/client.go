@@ -204,7 +204,7 @@ func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave 
 			}
 			c.sim.checkWaitTime(n, cmd, began, wait, &o)
 			answered = true
-			if o.kind == history.OutcomeGranted {
+			if o.kind == history.OutcomeGranted && !c.sim.reference.ignoredKeys[string(cmd.Key.GetHash())] {
 				c.sim.reference.checkAnsweredGrant(r)
 			}
 			answer(o)

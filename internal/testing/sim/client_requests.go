@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"fmt"
 	"time"
 
 	"lockd/api"
@@ -22,6 +24,8 @@ func (c *simulatedClient) Send(r *users.Request) {
 	switch op.Kind {
 	case history.KindAcquire:
 		o = c.sendAcquire(at, r)
+	case history.KindWithdraw:
+		o = c.sendWithdrawal(at, r)
 	case history.KindKeepalive:
 		o = c.renewLease(at, id)
 	case history.KindRead, history.KindVerify:
@@ -84,17 +88,14 @@ func newCommand(r *users.Request) *leasepb.Command {
 	return &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}
 }
 
-// sendAcquire sends an acquire, and lets the reference model follow it.
-func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
+func newAcquireCommand(r *users.Request) *leasepb.Command {
 	a, id := &leasepb.Acquire{WaitMs: r.Wait.Milliseconds()}, leaseIDOf(r.Lease.ID)
-	isTransaction := len(r.Operations) > 1
 	if r.Lease.ID == "" {
 		a.OneShot = &leasepb.NewLease{Owner: r.Owner, TtlMs: r.Lease.TTL.Milliseconds()}
 	} else {
 		a.Lease, a.Owner = id[:], r.Owner
 	}
 	for _, op := range r.Operations {
-		isTransaction = isTransaction || r.Lease.ID != "" && lease.HashNamespace(op.Namespace) != id.HomeHash()
 		a.Locks = append(a.Locks, &leasepb.LockRequest{
 			Namespace: op.Namespace, Lock: op.Lock, Mode: commandMode(op.Requested.Mode), Permits: max(1, int64(op.Requested.Permits)), Limit: int64(op.Requested.PermitLimit),
 		})
@@ -105,10 +106,43 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 		copy(cmd.Key.Hash, r.IdempotencyKey)
 		copy(cmd.Key.BodyHash, r.IdempotencyKey)
 	}
+	return cmd
+}
+
+// sendAcquire sends an acquire, and lets the reference model follow it.
+func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
+	cmd := newAcquireCommand(r)
+	isForeign := r.Lease.ID != "" && r.Operations[0].Namespace != r.Lease.Home
+	isTransaction := len(r.Operations) > 1 || isForeign
+	if r.WithdrawsAfter > 0 {
+		c.sim.reference.ignoredKeys[string(cmd.Key.Hash)] = true
+	}
 	tracked := c.sim.trackedAcquire(r.Owner)
+	tracked.firstSentAt = cmp.Or(tracked.firstSentAt, c.sim.now)
 	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
 	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)
+}
+
+// sendWithdrawal withdraws an acquire as package httpapi does.
+func (c *simulatedClient) sendWithdrawal(at int, r *users.Request) requestOutcome {
+	return c.sendRequest(at, 0, 0, func(n *simulatedNode, answer func(requestOutcome)) func() {
+		cmd := newAcquireCommand(r)
+		lease.MakeWithdrawal(cmd.GetAcquire())
+		e, result, err := n.clusterCore.NewCommand(cmd)
+		return n.runClientRequest(e, err, answer, func() {
+			o := toRequestOutcome(result())
+			n.traceEvent("withdrawal", uint64(e.Group()), 0, func() string { return fmt.Sprint(r.Owner, " ", o.err) })
+			switch o.kind {
+			case history.OutcomeWithdrawn:
+				c.sim.checkWithdrawal(r.Owner, leaseIDOf(r.Lease.ID))
+				o.kind = history.OutcomeDone
+			case history.OutcomeGranted, history.OutcomeDone:
+				c.sim.reportViolation("R30: the withdrawal of %s is carried out as an acquire", r.Owner)
+			}
+			answer(o)
+		})
+	})
 }
 
 // certainDuration is the true time that surely passes while a node's clock measures d. It

@@ -33,6 +33,8 @@ type referenceModel struct {
 	// greatest index for each lock.
 	acquiresByOwner map[string]*trackedAcquire
 	newestReadings  map[lockName]lockReading
+	// ignoredKeys has the hashes of the keys that clients will withdraw. They ignore the grants under these keys.
+	ignoredKeys map[string]bool
 	// stuckIntents are unresolved intents that checkIntentsResolved has found, and that
 	// are still there.
 	stuckIntents map[string]bool
@@ -83,6 +85,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		sim: s, groupRecords: make(map[consensus.GroupID]*groupRecord),
 		leaseLifetimes: make(map[lease.ID]*leaseLifetime), runningTimers: make(map[lease.TimerID]runningTimer), lockHistories: make(map[lockName]*lockHistory),
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
+		ignoredKeys: make(map[string]bool),
 	}
 }
 

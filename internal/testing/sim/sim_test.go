@@ -43,7 +43,7 @@ const historyWithin = 2 * time.Minute
 var exercised = []string{
 	"grants", "reads that waited", "grants to waiters", "queued", "cancelled", "expiries", "renewals", "entries", "leaders",
 	"attempts that joined a queue entry", "attempts that left a shared queue entry", "attempts repeated",
-	"requests that arrive after their connection broke",
+	"requests that arrive after their connection broke", "withdrawals", "answer withdrawn",
 	"answers lost", "requests lost", "connections lost during a request", "clients that disconnected", "answer unknown",
 	"messages lost", "messages duplicated", "invalid raft messages", "messages delayed by seconds", "planned stops", "overloads",
 	"crashes", "crashes that lost unsynced writes", "replica turns during a replay", "fatal", "snapshots taken", "snapshots installed",

@@ -106,7 +106,9 @@ func ReadAnswer(resp *http.Response, sendError error) (a RESTAnswer, text []byte
 	if text, err = io.ReadAll(resp.Body); err != nil {
 		return a, nil, err
 	}
-	err = json.Unmarshal(text, &a)
+	if resp.StatusCode != http.StatusNoContent {
+		err = json.Unmarshal(text, &a)
+	}
 	a.StatusCode = resp.StatusCode
 	return a, text, err
 }
@@ -155,6 +157,9 @@ func restRequest(r *Request) client.Request {
 	switch op.Kind {
 	case history.KindAcquire:
 		return post(acquireBody(r, lock+"/acquire"))
+	case history.KindWithdraw:
+		path, body := acquireBody(r, lock+"/acquire")
+		return post(path+"?cancel=true", body)
 	case history.KindRelease:
 		return post(lock+"/release", api.ReleaseRequest{Lease: r.Lease.Secret, Token: uint64(op.Token)})
 	case history.KindForceRelease:

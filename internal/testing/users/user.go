@@ -59,6 +59,8 @@ type AcquireOptions struct {
 	Wait                  time.Duration
 	// LeavesAfter is when the user closes the connection; 0: it waits for the answer.
 	LeavesAfter time.Duration
+	// WithdrawsAfter is when another thread of the user withdraws the acquire; 0: never. It needs an IdempotencyKey.
+	WithdrawsAfter time.Duration
 	// HasTwin tells that another request with the same owner runs at the same time.
 	HasTwin bool
 }
@@ -78,6 +80,8 @@ const (
 	// MaxTTL is the longest TTL that users choose.
 	MaxTTL       = 4 * time.Second
 	maxLockDelay = 2 * time.Second
+	// abandonedWait is so long that a wait would be noticed if it outlived its request.
+	abandonedWait = 30 * time.Second
 	// MaxAbandonedTime is how long a lock can stay taken after its user has vanished.
 	MaxAbandonedTime = MaxTTL + maxLockDelay
 )
@@ -151,8 +155,9 @@ func (u *User) send(r *Request) {
 		op := &r.Operations[i]
 		op.ReturnedAt, op.Outcome = int64(u.Now()), r.Outcome
 		op.Owner = IdentifyingOwner(op.Owner)
-		if (r.HasTwin || len(r.Operations) > 1) && isCertain(r.Outcome) && r.Outcome != history.OutcomeGranted {
-			// The twin, or a part of the locks, may have been granted and taken back before the
+		mayBeUndone := r.HasTwin || len(r.Operations) > 1 || r.Outcome == history.OutcomeWithdrawn
+		if mayBeUndone && isCertain(r.Outcome) && r.Outcome != history.OutcomeGranted {
+			// The request, its twin, or a part of its locks may have been granted and taken back before the
 			// answer.
 			op.Outcome = history.OutcomeUnknown
 		}
@@ -281,44 +286,77 @@ func (u *User) drawOptions() AcquireOptions {
 	if u.Chance(0.1) {
 		o.LeavesAfter = u.Between(time.Millisecond, o.Wait+time.Second)
 	}
-	if u.Chance(0.2) {
+	if u.Chance(0.3) {
 		o.IdempotencyKey = o.Owner
+	}
+	if o.IdempotencyKey != "" && u.Chance(0.3) {
+		latest := []time.Duration{3 * time.Millisecond, o.Wait + 100*time.Millisecond}[u.IntN(2)]
+		o.WithdrawsAfter = u.Between(time.Millisecond, latest)
+	}
+	if o.LeavesAfter > 0 && u.Chance(0.5) {
+		o.Wait = abandonedWait
 	}
 	return o
 }
 
 // Acquire requests locks with a lease, or with a new one if l has no ID. After a lost answer it
 // repeats the request if that is safe. It returns the operations of the granted request, nil if
-// none was granted.
+// none was granted or if the user has withdrawn it.
 func (u *User) Acquire(l *Lease, locks []history.Operation, o AcquireOptions) []history.Operation {
 	isOneShot := l.ID == ""
 	if locks[0].Lock == TryLock {
 		o.Wait = 0
 	}
+	locks = slices.Clone(locks)
+	for i := range locks {
+		op := &locks[i]
+		op.Kind, op.Lease, op.IsOneShot = history.KindAcquire, l.ID, isOneShot
+		op.Owner, op.IdempotencyKey = o.Owner, o.IdempotencyKey
+		op.MayWait = o.Wait > 0 || len(locks) > 1 || op.Namespace != l.Home || u.hasLeft && !isOneShot
+		if isOneShot {
+			op.TTL = l.TTL
+		}
+	}
 	r := &Request{Lease: *l, AcquireOptions: o}
+	if o.WithdrawsAfter > 0 {
+		awaitWithdrawal := u.withdrawLater(*r, locks)
+		defer awaitWithdrawal()
+	}
 	for range 4 {
 		r.Operations = slices.Clone(locks)
-		for i := range r.Operations {
-			op := &r.Operations[i]
-			op.Kind, op.Lease, op.Owner, op.IdempotencyKey, op.IsOneShot = history.KindAcquire, l.ID, o.Owner, o.IdempotencyKey, isOneShot
-			op.MayWait = o.Wait > 0 || len(locks) > 1 || op.Namespace != l.Home || u.hasLeft && !isOneShot
-			if isOneShot {
-				op.TTL = l.TTL
-			}
-		}
 		u.send(r)
 		u.hasLeft = u.hasLeft || o.LeavesAfter > 0
+		cannotRetry := r.Outcome == history.OutcomeUnknown && isOneShot && o.IdempotencyKey == ""
 		switch {
-		case r.Outcome == history.OutcomeGranted:
+		case r.Outcome == history.OutcomeGranted && o.WithdrawsAfter == 0:
 			*l = r.Lease
 			return r.Operations
-		case isCertain(r.Outcome), o.LeavesAfter > 0, r.Outcome == history.OutcomeUnknown && isOneShot && o.IdempotencyKey == "":
+		case isCertain(r.Outcome), o.LeavesAfter > 0, cannotRetry:
 			return nil
 		}
 		r.IsRepeated = r.IsRepeated || r.Outcome == history.OutcomeUnknown
 		u.pause()
 	}
 	return nil
+}
+
+// withdrawLater withdraws an acquire in another thread, whether the acquire has arrived, waits or was granted by then.
+func (u *User) withdrawLater(r Request, locks []history.Operation) (wait func()) {
+	r.LeavesAfter = 0
+	return u.fork(func(t *User) {
+		t.ID = u.ID // keys are unique for one client
+		t.Sleep(r.WithdrawsAfter)
+		for range 5 {
+			r.Operations = slices.Clone(locks)
+			for i := range r.Operations {
+				r.Operations[i].Kind, r.Operations[i].TTL = history.KindWithdraw, 0
+			}
+			if t.send(&r); isCertain(r.Outcome) {
+				return
+			}
+			t.pause()
+		}
+	})
 }
 
 // acquireMaybeTwice requests locks with a lease, at times in two concurrent requests with

@@ -82,6 +82,7 @@ func TestUsersSendEveryKindOfRequest(t *testing.T) {
 		c.threads.Wait()
 		for _, name := range []string{
 			"acquire", "release", "force-release", "read", "verify", "list", "create", "keepalive", "revoke", "stale read", "lock-delay",
+			"withdraw",
 			"several locks", "a lease for the locks alone", "a lock outside the lease's namespace", "mode exclusive", "mode shared", "mode permit",
 			"wait", "an attempt for " + TryLock, "early end of the connection", "twin", "repeated with an idempotency key", "repeated without one",
 		} {
