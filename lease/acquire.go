@@ -424,7 +424,9 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 		return full
 	}
 	p.applyUpdate(update)
-	s.startTimer(p.waitTimerFor(anchor, &w))
+	if a.transactionID == (TransactionID{}) { // a Prepare has no timer
+		s.startTimer(p.waitTimerFor(anchor, &w))
+	}
 	if i < 0 {
 		p.attempts = slices.Concat(p.attempts, trackedAttempts{w})
 		return nil

@@ -14,7 +14,7 @@ func (s *State) withdrawAttempt(r *queuedRequest, i int, reason string) {
 	gone, left := r.attempts[i], *r
 	left.attempts = slices.Concat(r.attempts[:i], r.attempts[i+1:])
 	s.queuedRequests.Set(&left)
-	s.stopTimer(r.waitTimer(&gone))
+	s.stopWaitTimer(r, &gone)
 	s.dropKeyUnlessShared(r.lease, left.attempts, &gone)
 	s.addAttemptResult(AttemptResult{
 		Attempt: gone.attemptID, Lease: r.lease,

@@ -258,7 +258,9 @@ func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	s.derived.recordBytes += r.sizeBytes()
 	s.queuedRequests.Set(r)
 	s.indexHoldDependencies(r, indexed)
-	s.startTimer(r.waitTimer(&r.attempts[0]))
+	if !r.isPrepare() {
+		s.startTimer(r.waitTimer(&r.attempts[0]))
+	}
 }
 
 // holdDependency records that a queued request depends on a lock which its lease already
@@ -334,7 +336,7 @@ func (s *State) dequeueRequest(l *lease, r *queuedRequest, each func(*lockEntry)
 	s.queuedRequests.Delete(r)
 	s.indexHoldDependencies(r, unindexed)
 	for i := range r.attempts {
-		s.stopTimer(r.waitTimer(&r.attempts[i]))
+		s.stopWaitTimer(r, &r.attempts[i])
 	}
 }
 
@@ -394,7 +396,7 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 	if first {
 		s.startLeaseTTL(l)
 	}
-	s.answerWithGrant(l, r.attempts, AttemptResult{grantedEntries: granted, isFirstGrant: first})
+	s.answerWithGrant(l, r.attempts, AttemptResult{grantedEntries: granted, isFirstGrant: first, isVote: r.isPrepare()})
 }
 
 // answerWithGrant answers attempts that waited. The answer has the fields that they have in common. The grant
@@ -482,33 +484,4 @@ func (s *State) cancelDependentRequests(ended *lockEntry) {
 			s.cancelRequest(l, r, reasonReleased, leasepb.Code_LOCK_HELD)
 		}
 	}
-}
-
-// WaitingAttempt is an attempt that waits for locks.
-type WaitingAttempt struct {
-	Attempt         AttemptID
-	SendCount       uint64 // number of the latest send
-	Lease           ID
-	Namespace, Lock string // one of the locks, by which Cancel finds the attempt
-}
-
-// WaitingAttempts yields all waiting attempts. Those of one request follow each other.
-func (s *State) WaitingAttempts(yield func(WaitingAttempt) bool) {
-	for p, anchor := range s.pendingAcquires {
-		for _, w := range p.attempts {
-			if !yield(WaitingAttempt{Attempt: w.attemptID, SendCount: w.sendCount, Lease: p.lease, Namespace: anchor.namespace, Lock: anchor.lock}) {
-				return
-			}
-		}
-	}
-}
-
-// pendingAcquires yields the queued requests, then the transactions, each with its anchorLock.
-func (s *State) pendingAcquires(yield func(*pendingAcquire, lockName) bool) {
-	for r := range s.queuedRequests.Scan {
-		if !yield(&r.pendingAcquire, r.anchorLock()) {
-			return
-		}
-	}
-	s.transactions.Scan(func(t *transaction) bool { return yield(&t.pendingAcquire, t.anchorLock()) })
 }

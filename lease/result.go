@@ -90,7 +90,8 @@ type AttemptResult struct {
 
 	refusalCode       leasepb.Code
 	detail            string
-	isFirstGrant      bool   // the lease had no grant before
+	isFirstGrant      bool // the lease had no grant before
+	isVote            bool
 	isRepeated        bool   // the grant is new to another attempt, or to none
 	cancelReason      string // as in the event, if the wait was cancelled
 	newKey            *leasepb.RememberedKeyRef
@@ -142,6 +143,9 @@ func (a *AttemptResult) grantOrRefusal() *leasepb.Result {
 	}
 	return refuseWith(a.refusalCode, a.detail)
 }
+
+// IsVote reports whether the result is the vote of a Prepare, whose locks are only reserved.
+func (a *AttemptResult) IsVote() bool { return a.isVote }
 
 // IsFirstGrant reports whether the result is the first grant of its lease.
 func (a *AttemptResult) IsFirstGrant() bool { return a.isFirstGrant }

@@ -49,14 +49,12 @@ type delayedTask struct {
 func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l := &shardLeader{
 		shard: s, term: term, now: now,
-		timers: newTimers(now, s.State.Timers),
-		waiting: waitingRequests{
-			queuedRequests: make(map[lease.AttemptID]*pendingAcquire), queuedPerProcess: make(map[uint64]int),
-		},
+		timers:      newTimers(now, s.State.Timers),
 		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
 	l.lockChanges.all = s.requests.Now()
-	l.waiting.leader, l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l, l
+	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
+	l.waiting = newWaitingRequests(l)
 	l.waiting.adoptWaitingAttempts(now)
 	return l
 }
@@ -66,9 +64,7 @@ func (l *shardLeader) failAllRequests() {
 	if l.groupBackup.stopChunks != nil {
 		l.groupBackup.stopChunks()
 	}
-	for _, w := range l.waiting.requestsWhere(func(*pendingAcquire) bool { return true }) {
-		w.Settle(nil, routing.ErrLeaderChanged)
-	}
+	l.waiting.failAll(routing.ErrLeaderChanged)
 	for _, n := range sortedTransactions(l.coordinator.transactionAttempts) {
 		for _, p := range l.coordinator.transactionAttempts[n].participants {
 			p.openPrepare.recall()
@@ -99,7 +95,8 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 		}
 	}
 	l.waiting.takeOwnResult(o)
-	l.waiting.answerRequests(now, proposed, o.AttemptResults)
+	l.waiting.noteGrantedSend(now, cmd, o.Result)
+	l.waiting.answerRequests(now, proposed, o)
 	l.completeResult(now, o.Result)
 	l.now = now
 	l.coordinator.followTransactions(cmd, o)
@@ -132,15 +129,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	if o.Result.Code != leasepb.Code_QUEUED {
 		return o.Result
 	}
-	w := l.waiting.enqueueRequest(now, o)
-	if w.intentResolver = l.participant.intentResolvers[lease.TransactionIDOf(cmd.GetPrepare().GetTransaction())]; w.intentResolver != nil {
-		if before := w.intentResolver.queuedPrepare; before != nil {
-			before.replaced = true
-			l.waiting.noteAbandoned(before)
-		}
-		w.intentResolver.queuedPrepare = w
-	}
-	return w
+	return l.waiting.enqueueRequest(now, cmd, o)
 }
 
 // blockOnIntent delays a command that met an intent until the transaction ends, if the

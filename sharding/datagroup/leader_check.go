@@ -36,6 +36,9 @@ func (s *Shard) CheckIdle() error {
 		return fmt.Errorf("leader of group %d in term %d: %d transaction attempts, %d outcome promises, %d acknowledgments of finished transactions and %d of ended leases, %d terminations and %d requests blocked on them, %d intent resolvers, %d reports of empty remote leases, %d delayed tasks are left",
 			s.id, l.term, len(l.coordinator.transactionAttempts), len(l.coordinator.outcomePromises), len(l.coordinator.resolvedIntentsAcks), len(l.coordinator.terminationAcks), len(l.coordinator.terminatingLeases), len(l.coordinator.blockedOnTermination), len(l.participant.intentResolvers), len(l.participant.unusedRemoteNamespaces)+len(l.coordinator.postponedEmptyReports), len(l.delayedTasks))
 	}
+	if n := len(l.waiting.grace.detachments); n > 0 {
+		return fmt.Errorf("group %d: %d grace periods are left", s.id, n)
+	}
 	if b := &l.blockingQueries; b.waitingCount > 0 || len(b.waitingByLock) > 0 {
 		return fmt.Errorf("group %d: %d blocking queries are left", s.id, b.waitingCount)
 	}
@@ -50,7 +53,9 @@ func (l *shardLeader) checkInvariants() error {
 	); err != nil {
 		return err
 	}
+	waits := 0
 	for w := range iter.Seq[lease.WaitingAttempt](l.shard.State.WaitingAttempts) {
+		waits++
 		if waiter := l.waiting.queuedRequests[w.Attempt]; waiter == nil || waiter.waitingAttempt != w {
 			return fmt.Errorf("no queued request for %+v", w)
 		}
@@ -58,7 +63,7 @@ func (l *shardLeader) checkInvariants() error {
 	if err := l.checkTransactions(); err != nil {
 		return err
 	}
-	if waits := len(needed.waitTimers.timersByID); waits != len(l.waiting.queuedRequests) {
+	if waits != len(l.waiting.queuedRequests) {
 		return fmt.Errorf("%d attempts wait, and there are %d queued requests", waits, len(l.waiting.queuedRequests))
 	}
 	return nil

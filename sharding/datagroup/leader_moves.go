@@ -95,7 +95,6 @@ func (l *shardLeader) followMove(now time.Duration, cmd *leasepb.Command) {
 	maps.DeleteFunc(l.coordinator.terminatingLeases, func(id lease.ID, _ bool) bool { return !l.shard.State.OwnsHash(id.HomeHash()) })
 	maps.DeleteFunc(l.coordinator.postponedEmptyReports, func(id lease.ID, _ []lease.EmptyRemoteLease) bool { return !l.shard.State.OwnsHash(id.HomeHash()) })
 	l.participant.unblockSettled(now, slices.Collect(maps.Values(l.participant.intentResolvers)))
-	l.waiting.recountRequests()
 	l.participant.startResolvers()
 	if came := activatedRanges(cmd); came != nil {
 		l.waiting.adoptWaitingAttempts(now)

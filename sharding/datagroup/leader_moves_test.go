@@ -85,12 +85,13 @@ func TestR23MovedPendingTransactionsContinue(t *testing.T) {
 func TestR23MovedWaitersAreKept(t *testing.T) {
 	h := newHomeRig(t)
 	h.grant(1, "l", time.Minute)
-	waits := h.do(h.acquire(2, "l", time.Minute, 2*time.Second))
+	waits := h.do(h.acquire(2, "l", time.Minute, time.Second)) // shorter than the grace period
+	h.pass(500 * time.Millisecond)
 	h.thaws(1)
 	if !waits.heard || waits.err == nil {
 		t.Errorf("the waiting acquire must be sent again, and got %v", waits)
 	}
-	h.pass(1900 * time.Millisecond)
+	h.pass(900 * time.Millisecond)
 	if v := h.view("l"); v.QueueLength != 1 {
 		t.Errorf("before the wait is over there are %d in the queue", v.QueueLength)
 	}

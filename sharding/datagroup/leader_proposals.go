@@ -51,7 +51,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.claimInitialRanges()
 	l.continueUnfinished()
 	l.discardStagedRanges()
-	l.waiting.sweepAbandoned()
+	l.waiting.grace.cancelOverdue(resumed)
 	l.expireLeases()
 	l.cancelOverdueWaits()
 	l.endLockDelays()
@@ -397,6 +397,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	}
 	if l.openEntries.cancels < maxCancels {
 		at = consensus.EarlierTime(at, l.timers.waitTimers.firstCheckAt())
+		at = consensus.EarlierTime(at, l.waiting.grace.timers.firstCheckAt())
 	}
 	if l.openEntries.lockDelayEnds < maxLockDelayEntries {
 		at = consensus.EarlierTime(at, l.timers.lockDelayTimers.firstCheckAt())
@@ -410,7 +411,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	if at != 0 {
 		at = max(at, l.now+wakeGranularity)
 	}
-	for _, next := range []time.Duration{l.waiting.sweepAt, l.participant.nextResolveAt, l.participant.idleLeases.removalAt, l.coordinator.attemptWakeAt} {
+	for _, next := range []time.Duration{l.participant.nextResolveAt, l.participant.idleLeases.removalAt, l.coordinator.attemptWakeAt} {
 		at = consensus.EarlierTime(at, next)
 	}
 	for i := range l.delayedTasks {

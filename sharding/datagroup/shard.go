@@ -42,7 +42,6 @@ type Shard struct {
 	initialRanges []*leasepb.HashRange // the ranges that the group owns when its log begins
 	FirstCounter  uint64               // of a group that replaces a lost one (R16)
 	config        Config
-	processLinks  *ProcessLinks
 	// requests sends the leader's requests to other groups.
 	requests *routing.Requests
 
@@ -59,8 +58,8 @@ type Shard struct {
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
 // given ranges.
-func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, l *ProcessLinks, r *routing.Requests) *Shard {
-	s := &Shard{id: id, initialRanges: ranges, config: c, processLinks: l, requests: r, State: lease.New(), EventFeed: newEventFeed()}
+func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *ProcessLinks, r *routing.Requests) *Shard {
+	s := &Shard{id: id, initialRanges: ranges, config: c, requests: r, State: lease.New(), EventFeed: newEventFeed()}
 	s.checkedCommands = make(map[*byte]*leasepb.Command)
 	s.State.SetRecordBudget(c.EntryBudget)
 	s.Metrics.LatestStats.Store(&lease.Stats{})

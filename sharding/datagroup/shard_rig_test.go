@@ -36,15 +36,13 @@ const (
 // rigToday is the time of day in every rig.
 var rigToday = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// newRig returns a shard that leads term 1, owns all ranges, and is connected to the other process.
+// newRig returns a shard that leads term 1 and owns all ranges.
 func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: time.Second}
-	l := NewProcessLinks(selfBoot, func() time.Duration { return r.now })
-	l.LinkOpened(otherBoot)
 	requests := routing.NewRequests(routing.Config{
 		Now: func() time.Duration { return r.now }, WallClock: func() time.Time { return rigToday },
 	})
-	r.s = NewShard(1, []*leasepb.HashRange{{First: 0, Last: math.MaxUint64}}, Config{ElectionTimeout: election}, l, requests)
+	r.s = NewShard(1, []*leasepb.HashRange{{First: 0, Last: math.MaxUint64}}, Config{ElectionTimeout: election}, nil, requests)
 	requests.AdoptedTopology.Publish(&routing.Topology{ClusterFormat: lease.Format, DataGroups: []*shardpb.Group{{Group: 1}}})
 	r.elect()
 	r.pass(0)

@@ -132,22 +132,27 @@ func TestRTimeNewLeaderStartsTimersInFull(t *testing.T) {
 	r := newRig(t)
 	r.create(1, ttl, 30*time.Second)
 	r.grant(1, "l", 0)
-	waiting := r.do(r.acquire(2, "l", ttl, 5*time.Second))
-	r.pass(4 * time.Second)
+	r.pass(3500 * time.Millisecond)
+	waiting := r.do(r.acquire(2, "l", ttl, time.Second)) // shorter than the grace period
+	r.pass(500 * time.Millisecond)
 	r.depose()
 	if !waiting.heard || waiting.err != routing.ErrLeaderChanged {
 		t.Fatalf("the waiter of a lost leadership got %+v", waiting)
 	}
 	r.elect()
-	r.pass(5*time.Second - time.Millisecond)
+	r.pass(time.Second - time.Millisecond)
 	if v := r.view("l"); len(v.Holders) != 1 || v.QueueLength != 1 {
-		t.Fatalf("%d holders, %d waiting after nearly a full wait and half a TTL", len(v.Holders), v.QueueLength)
+		t.Fatalf("%d holders, %d waiting after nearly a full wait", len(v.Holders), v.QueueLength)
 	}
 	r.pass(10 * time.Millisecond)
 	if v := r.view("l"); v.QueueLength != 0 {
 		t.Fatal("the wait did not end under the new leader")
 	}
-	r.pass(5 * time.Second)
+	r.pass(8 * time.Second)
+	if len(r.view("l").Holders) != 1 {
+		t.Fatal("the lease ended before its full TTL")
+	}
+	r.pass(time.Second)
 	v := r.view("l")
 	if len(v.Holders) != 0 || !v.InLockDelay {
 		t.Fatal("the lease did not end under the new leader")
@@ -324,7 +329,7 @@ func TestWaiterIsAnsweredWhenItsLeaseEnds(t *testing.T) {
 	}
 }
 
-// R13: if the serving process of a queue entry is gone for an election timeout, the entry
+// R13: if the link to the serving node stays lost for the grace period, the queue entry
 // is cancelled and never granted.
 func TestR13QueueEntryOfADisconnectedNodeIsCancelled(t *testing.T) {
 	r := newRig(t)
@@ -338,13 +343,12 @@ func TestR13QueueEntryOfADisconnectedNodeIsCancelled(t *testing.T) {
 		t.Fatal("cancelled while its node is linked")
 	}
 	cancel(true)
-	r.s.processLinks.LinkClosed(otherBoot)
-	r.pass(election / 2)
+	r.pass(0)
+	r.pass(minGracePeriod - time.Millisecond)
 	if r.view("l").QueueLength != 1 {
-		t.Fatal("cancelled before an election timeout was over")
+		t.Fatal("cancelled before the grace period was over")
 	}
-	r.pass(election / 2)
-	r.pass(election / 2)
+	r.pass(time.Millisecond)
 	if r.view("l").QueueLength != 0 {
 		t.Fatal("not cancelled")
 	}
@@ -358,11 +362,8 @@ func TestR13NewLeaderCancelsQueueEntriesOfALostNode(t *testing.T) {
 	cmd.GetAcquire().Attempt = r.attempt(otherBoot)
 	r.do(cmd)
 	r.depose()
-	r.s.processLinks.LinkClosed(otherBoot)
 	r.elect()
-	for range 3 {
-		r.pass(election / 2)
-	}
+	r.passGracePeriod()
 	if r.view("l").QueueLength != 0 {
 		t.Fatal("not cancelled")
 	}
@@ -376,15 +377,12 @@ func TestOneShotGrantToALostNodeIsReleased(t *testing.T) {
 	cmd.GetAcquire().Attempt = r.attempt(otherBoot)
 	r.do(cmd)
 	r.depose()
-	r.s.processLinks.LinkClosed(otherBoot)
 	r.elect()
 	r.release(1, "l") // before the leader notices the loss
 	if len(r.view("l").Holders) != 1 {
 		t.Fatal("the queue entry does not exist")
 	}
-	for range 4 {
-		r.pass(election / 2)
-	}
+	r.passGracePeriod()
 	if len(r.view("l").Holders) != 0 {
 		t.Fatal("an undelivered grant was not released")
 	}
@@ -416,12 +414,9 @@ func TestUndeliveredGrantWhoseNodeDiesDuringTheRetry(t *testing.T) {
 	again.GetAcquire().Attempt = first.Attempt
 	again.GetAcquire().Attempt.SendCount = 2
 	_, cancel := r.serveOverLink(again)
-	r.s.processLinks.LinkClosed(otherBoot)
 	cancel(true)
 	r.commit()
-	for range 4 {
-		r.pass(election / 2)
-	}
+	r.passGracePeriod()
 	if len(r.view("l").Holders) != 0 {
 		t.Fatal("an undelivered grant was not released")
 	}
@@ -432,10 +427,7 @@ func TestOneShotGrantIsKeptForANodeThatAsksAgain(t *testing.T) {
 	r := newRig(t)
 	r.undeliveredGrant()
 	r.grant(2, "l", 0) // gets the existing grant of the lease
-	r.s.processLinks.LinkClosed(otherBoot)
-	for range 6 {
-		r.pass(election / 2)
-	}
+	r.passGracePeriod()
 	if len(r.view("l").Holders) != 1 {
 		t.Fatal("a grant that was delivered was undone")
 	}
@@ -463,7 +455,6 @@ func TestGrantToADisconnectedClientIsReleased(t *testing.T) {
 			cmd.GetAcquire().Attempt = r.attempt(otherBoot)
 			r.do(cmd)
 			r.depose()
-			r.s.processLinks.LinkClosed(otherBoot)
 			r.elect()
 			r.release(1, "l")
 		},
@@ -475,9 +466,7 @@ func TestGrantToADisconnectedClientIsReleased(t *testing.T) {
 			if len(r.view("l").Holders) != 1 {
 				t.Fatal("it was not granted the lock")
 			}
-			for range 4 {
-				r.pass(election / 2)
-			}
+			r.passGracePeriod()
 			if len(r.view("l").Holders) != 0 || r.renew(2).Outcome != shardpb.Renewed_RENEWED {
 				t.Errorf("held by %v, the lease: %v", r.view("l").Holders, r.renew(2).Outcome)
 			}
@@ -620,15 +609,10 @@ func TestOlderAttemptsWaitEnds(t *testing.T) {
 // R13: when the newer attempt ends for any reason, the older one keeps its position in the
 // queue and is granted in its turn.
 func TestR13OlderAttemptOutlastsTheNewer(t *testing.T) {
-	for name, end := range map[string]func(r *rig, cancel func()){
-		"its wait is over":   func(r *rig, _ func()) { r.pass(2010 * time.Millisecond) },
-		"its client is gone": func(r *rig, cancel func()) { cancel(); r.pass(0) },
-		"its node is gone": func(r *rig, _ func()) {
-			r.s.processLinks.LinkClosed(otherBoot)
-			for range 3 {
-				r.pass(election / 2)
-			}
-		},
+	for name, end := range map[string]func(r *rig, cancel func(linkLost bool)){
+		"its wait is over":   func(r *rig, _ func(bool)) { r.pass(2010 * time.Millisecond) },
+		"its client is gone": func(r *rig, cancel func(bool)) { cancel(false); r.pass(0) },
+		"its node is gone":   func(r *rig, cancel func(bool)) { cancel(true); r.passGracePeriod() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
@@ -638,7 +622,7 @@ func TestR13OlderAttemptOutlastsTheNewer(t *testing.T) {
 			behind := r.do(r.acquire(3, "l", time.Hour, time.Minute))
 			cmd := r.acquire(2, "l", 0, 2*time.Second)
 			cmd.GetAcquire().Attempt = r.attempt(otherBoot)
-			newer, cancel := r.serve(cmd)
+			newer, cancel := r.serveOverLink(cmd)
 			r.commit()
 			end(r, cancel)
 			if newer.code() != leasepb.Code_LOCK_HELD || older.heard || r.view("l").QueueLength != 2 {
@@ -666,7 +650,7 @@ func TestRTimeNewLeaderKeepsTheWaitsOfAllAttempts(t *testing.T) {
 	r.do(r.acquire(2, "l", 0, 3*time.Second))
 	r.depose()
 	r.elect()
-	r.pass(2 * time.Second)
+	r.pass(time.Second)
 	if n := len(r.s.leader.waiting.queuedRequests); n != 2 {
 		t.Fatalf("the new leader knows %d attempts", n)
 	}

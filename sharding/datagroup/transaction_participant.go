@@ -58,7 +58,7 @@ func newParticipant() participant {
 
 // WithdrawnDetail is the reason for aborting a transaction if one of its locks was released
 // in another group.
-const WithdrawnDetail = "one of the locks was released"
+const WithdrawnDetail = lease.ReleasedDetail
 
 // intentResolver resolves the intents and queue entries that a transaction has in this group.
 type intentResolver struct {
@@ -73,8 +73,6 @@ type intentResolver struct {
 	blockedReads  []*blockedRead // that have arrived since the last query was sent
 	// blockedRequests wait for the end of the transaction.
 	blockedRequests []*blockedRequest
-	// queuedPrepare is the last Prepare of the transaction that was queued.
-	queuedPrepare *pendingAcquire
 }
 
 // blockedRequest is a request that waits for the end of a transaction, or of a lease.

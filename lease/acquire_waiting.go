@@ -1,0 +1,73 @@
+package lease
+
+import "lockd/lease/leasepb"
+
+// WaitingAttempt is an attempt that waits for locks.
+type WaitingAttempt struct {
+	Attempt         AttemptID
+	SendCount       uint64 // number of the latest send
+	Lease           ID
+	Namespace, Lock string // one of the locks, by which Cancel finds the attempt
+	// IsPrepare is set for the attempt of a coordinator. It has no timer, and ends with its transaction (R12).
+	IsPrepare bool
+}
+
+// WaitingAttempts yields all waiting attempts. Those of one request follow each other.
+func (s *State) WaitingAttempts(yield func(WaitingAttempt) bool) {
+	yieldAll := func(attempts []WaitingAttempt) bool {
+		for _, w := range attempts {
+			if !yield(w) {
+				return false
+			}
+		}
+		return true
+	}
+	for r := range s.queuedRequests.Scan {
+		if !yieldAll(r.waitingAttempts(r.anchorLock(), r.isPrepare())) {
+			return
+		}
+	}
+	s.transactions.Scan(func(t *transaction) bool { return yieldAll(t.waitingAttempts(t.anchorLock(), false)) })
+}
+
+// AttemptsOfPrepare returns the attempts of the queued request of a Prepare that was applied, or nil if it does
+// not wait.
+func (s *State) AttemptsOfPrepare(cmd *leasepb.Prepare) []WaitingAttempt {
+	for _, l := range cmd.Acquire.Locks {
+		p := s.lockEntry(IDFromBytes(cmd.Acquire.Lease), lockName{namespace: l.Namespace, lock: l.Lock})
+		if p == nil || !p.isWaiting() {
+			continue
+		}
+		if r := s.mustQueuedRequest(p.arrivalNumber); r.transactionID == TransactionIDOf(cmd.Transaction) {
+			return r.waitingAttempts(r.anchorLock(), true)
+		}
+	}
+	return nil
+}
+
+func (p *pendingAcquire) waitingAttempts(anchor lockName, isPrepare bool) []WaitingAttempt {
+	return convertAll(p.attempts, func(w trackedAttempt) WaitingAttempt {
+		return WaitingAttempt{
+			Attempt: w.attemptID, SendCount: w.sendCount, Lease: p.lease,
+			Namespace: anchor.namespace, Lock: anchor.lock, IsPrepare: isPrepare,
+		}
+	})
+}
+
+// pendingAcquires yields the requests whose attempts have timers, each with its anchorLock: the queued requests
+// that are no Prepares, then the transactions.
+func (s *State) pendingAcquires(yield func(*pendingAcquire, lockName) bool) {
+	for r := range s.queuedRequests.Scan {
+		if !r.isPrepare() && !yield(&r.pendingAcquire, r.anchorLock()) {
+			return
+		}
+	}
+	s.transactions.Scan(func(t *transaction) bool { return yield(&t.pendingAcquire, t.anchorLock()) })
+}
+
+// stopWaitTimer stops the timer of an attempt that leaves a queued request.
+func (s *State) stopWaitTimer(r *queuedRequest, w *trackedAttempt) {
+	if !r.isPrepare() {
+		s.stopTimer(r.waitTimer(w))
+	}
+}

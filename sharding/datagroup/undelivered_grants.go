@@ -1,0 +1,98 @@
+package datagroup
+
+import (
+	"time"
+
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// A leader takes back only grants that it has applied itself, and whose result it has passed to no open call (R13).
+// It knows nothing of the results that earlier leaders have sent.
+
+// answeredGrant is the grant of an attempt.
+type answeredGrant struct {
+	attempt lease.AttemptID
+	// keyIndex identifies the record of its Idempotency-Key within the group, and is 0 without one.
+	keyIndex uint64
+	// detachment and result are nil if the attempt was attached. The result then belongs to its call.
+	detachment *detachment
+	result     *leasepb.Result
+	sendCount  uint64
+}
+
+func newAnsweredGrant(a lease.AttemptID, sendCount uint64, r *leasepb.Result, d *detachment) answeredGrant {
+	g := answeredGrant{attempt: a, sendCount: sendCount, keyIndex: r.NewKey.GetIndex(), detachment: d}
+	if d != nil {
+		g.result = r
+	}
+	return g
+}
+
+// takeBackUndelivered schedules the Cancels of the grants that an entry has made to detached attempts. Attempts
+// with the same key have one client. Their grant stays if one of them was attached, and otherwise until the
+// last grace period ends.
+func (q *waitingRequests) takeBackUndelivered(now time.Duration, grants []answeredGrant) {
+	lastOfKey := make(map[uint64]*answeredGrant)
+	for i := range grants {
+		if g := &grants[i]; g.keyIndex != 0 && g.outlasts(lastOfKey[g.keyIndex]) {
+			lastOfKey[g.keyIndex] = g
+		}
+	}
+	for i := range grants {
+		g := &grants[i]
+		if g.detachment == nil || g.keyIndex != 0 && lastOfKey[g.keyIndex] != g {
+			continue
+		}
+		if cancel := q.cancelOfGrant(g); cancel != nil {
+			q.grace.takeBackAfter(*g.detachment, g.attempt, cancel, now)
+		}
+	}
+}
+
+// outlasts reports whether the client of a grant was present for longer than that of another one, which may be nil.
+func (g *answeredGrant) outlasts(other *answeredGrant) bool {
+	if other == nil || g.detachment == nil {
+		return true
+	}
+	return other.detachment != nil && g.detachment.endsAt > other.detachment.endsAt
+}
+
+// callerGone takes back the locks that a command was granted after its caller had closed the call or, without
+// isClosed, after the link to the caller's node was lost.
+func (q *waitingRequests) callerGone(command []byte, r *leasepb.Result, isClosed bool) {
+	cmd, err := lease.DecodeCommand(command)
+	op := cmd.GetAcquire()
+	if err != nil || op == nil || r.Code != leasepb.Code_OK {
+		return
+	}
+	d := q.grace.afterLostLink()
+	if isClosed {
+		d = q.grace.afterClosedCall(cmd.Key != nil)
+	}
+	g := newAnsweredGrant(attemptID(op.Attempt), op.Attempt.GetSendCount(), r, d)
+	if cancel := q.cancelOfGrant(&g); cancel != nil {
+		// No group has a record of a direct acquire. Its holders know their recipients.
+		cancel.GetCancel().ForLockGroup = op.LockGroupDecision != 0
+		q.grace.takeBackAfter(*d, g.attempt, cancel, q.leader.now)
+	}
+}
+
+// cancelOfGrant returns the Cancel that takes back an undelivered grant, or nil if the grant must stay.
+func (q *waitingRequests) cancelOfGrant(g *answeredGrant) *leasepb.Command {
+	r := g.result
+	if r.HasIdempotencyKey && r.NewKey == nil {
+		return nil // a replay, whose first response may have been delivered, or a grant before GraceFormat
+	}
+	byNamespace := lease.UndoGrant(r, false, 0)
+	if len(byNamespace) > 1 && q.leader.shard.State.Format() < lease.SessionFormat {
+		return nil // no record lists the locks, and one Cancel names only one namespace
+	}
+	cancel := cancelCommand(lease.WaitingAttempt{
+		Attempt: g.attempt, SendCount: g.sendCount,
+		Lease: lease.IDFromBytes(r.Lease), Namespace: r.Grants[0].Namespace, Lock: r.Grants[0].Lock,
+	}, g.detachment.reason)
+	cancel.GetCancel().OtherLocks = byNamespace[0].GetCancel().OtherLocks
+	cancel.GetCancel().UnclaimedKey = r.NewKey
+	return cancel
+}
