@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strconv"
 	"time"
@@ -23,11 +24,6 @@ type pendingGrant struct {
 	isOneShot            bool
 }
 
-// keyedWaitGrace is the time for which a queued request with an Idempotency-Key keeps its
-// place after its client has disconnected. A client that connects again and repeats the
-// request within that time, at any node, does not go to the end of the queue.
-const keyedWaitGrace = time.Second
-
 // acquireForClient acquires locks on the terms of a request, and waits as long as they say.
 func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquireOptions, locks []*leasepb.LockRequest) (*pendingGrant, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
@@ -43,11 +39,7 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	}
 	oneShot := op.OneShot != nil
 	hasKey := len(r.Header[idempotencyHeader]) > 0
-	var grace time.Duration
-	if hasKey {
-		grace = keyedWaitGrace
-	}
-	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), grace)
+	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +56,7 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	g := &pendingGrant{result: granted, leaseSecret: secrets.leaseSecret(lease.ID(granted.Lease)), releaseIfUndelivered: !hasKey, clientWaited: t.Wait > 0, isOneShot: oneShot}
 	if lost != nil {
 		if g.releaseIfUndelivered {
-			s.releaseUndeliveredGrant(x, r, g)
+			s.releaseUndeliveredGrant(x, r, g, false) // the client is waiting for the error
 		}
 		return nil, lost
 	}
@@ -93,6 +85,10 @@ func (s *Server) waitContext(x *requestContext, r *http.Request, wait, grace tim
 	return s.connectedContext(x, r, grace, false)
 }
 
+// minKeyedWait is how long a wait with an Idempotency-Key lasts at least. Clients such as nc close their side of
+// the connection right after the request, and still read the response.
+const minKeyedWait = time.Second
+
 // connectedContext returns a context that ends when the server stops, or a grace period
 // after the client closed its side of the connection, or when its caller loses the right to
 // the request: see guard.LostAccess. It returns an error if too many requests of the caller wait.
@@ -104,7 +100,13 @@ func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time
 	ctx, end := context.WithCancelCause(r.Context())
 	cancel := func() { end(nil) }
 	unhookDraining := context.AfterFunc(s.servingContext, cancel)
-	unhookClient := context.AfterFunc(x.clientContext, func() { time.AfterFunc(grace, cancel) })
+	earliestEnd := time.Now()
+	if len(r.Header[idempotencyHeader]) > 0 {
+		earliestEnd = earliestEnd.Add(minKeyedWait)
+	}
+	unhookClient := context.AfterFunc(x.clientContext, func() {
+		time.AfterFunc(max(grace, time.Until(earliestEnd)), cancel)
+	})
 	closeRequest := s.guard.Open(r.Context(), &x.caller, isStream, end)
 	return ctx, func() { unhookDraining(); unhookClient(); closeRequest(); cancel(); endWait() }, nil
 }
@@ -131,24 +133,56 @@ func (s *Server) deliverGrant(x *requestContext, r *http.Request, g *pendingGran
 		}
 	}
 	if err != nil {
-		s.releaseUndeliveredGrant(x, r, g)
+		// Nobody else has the secret of a one-shot lease.
+		s.releaseUndeliveredGrant(x, r, g, g.isOneShot)
 	}
 	return err
 }
 
-// undeliveredReleaseTimeout is the time limit for the release of an undelivered grant. If
-// the release fails, the lease still expires.
-const undeliveredReleaseTimeout = 5 * time.Second
+// undeliveredReleaseTimeout is the time limit for one try to release an undelivered grant, and
+// undeliveredReleasePause the pause before the next. If the release fails, the lease still expires.
+const (
+	undeliveredReleaseTimeout = 5 * time.Second
+	undeliveredReleasePause   = time.Second
+)
 
 // releaseUndeliveredGrant takes back a grant that was not delivered. It ends a one-shot
 // lease; under any other lease, it cancels only the locks that this request was granted.
-func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *pendingGrant) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), undeliveredReleaseTimeout)
+// With untilResponse, it retries until a leader responds or the server stops.
+func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *pendingGrant, untilResponse bool) {
+	for {
+		err := s.undoGrant(context.WithoutCancel(r.Context()), g)
+		if err == nil {
+			return
+		}
+		if untilResponse && lacksResponse(err) {
+			select {
+			case <-time.After(undeliveredReleasePause):
+				continue
+			case <-s.servingContext.Done():
+			}
+		}
+		s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).Str("lease_id", g.leaseSecret[:leaseIDLength]).
+			Msg("the release of an undelivered grant failed: the lock is held until its lease expires")
+		return
+	}
+}
+
+func (s *Server) undoGrant(ctx context.Context, g *pendingGrant) error {
+	ctx, cancel := context.WithTimeout(ctx, undeliveredReleaseTimeout)
 	defer cancel()
+	var failures []error
 	for _, cmd := range lease.UndoGrant(g.result, g.isOneShot, time.Now().UnixMilli()) {
-		if _, err := s.service.ExecuteCommand(ctx, cmd); err != nil {
-			s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).Str("lease_id", g.leaseSecret[:leaseIDLength]).
-				Msg("the release of an undelivered grant failed: the lock is held until its lease expires")
+		// A lease that has ended holds no locks.
+		if _, err := s.service.ExecuteCommand(ctx, cmd); !errors.Is(err, lease.ErrLeaseNotFound) {
+			failures = append(failures, err)
 		}
 	}
+	return errors.Join(failures...)
+}
+
+// lacksResponse reports whether a command has failed because no leader responded.
+func lacksResponse(err error) bool {
+	status := problemFor(err).statusCode
+	return status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
 }

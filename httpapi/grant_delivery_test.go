@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -85,7 +86,7 @@ func TestGrantThatCannotBeDeliveredIsReleased(t *testing.T) {
 		"multi-lock with key": {multiAcquire, `{` + lock + `,"wait":"1m"}`, []string{"Idempotency-Key", "k"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel() // with a key, the handler waits for the client's next attempt
+			t.Parallel() // with a key, the handler takes minKeyedWait
 			svc, waiting := waitingService(granted)
 			sent := disconnect(t, svc, waiting, test.released, test.path, test.body, test.headers...)
 			if !test.released {
@@ -123,7 +124,7 @@ func TestAOneShotGrantThatCannotBeWrittenIsReleased(t *testing.T) {
 	}
 	svc.do = func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
 		if cmd.GetEndLease() != nil {
-			return nil, api.ErrOutcomeUnknown
+			return nil, lease.ErrRefused
 		}
 		return fakeResult(cmd), nil
 	}
@@ -131,6 +132,26 @@ func TestAOneShotGrantThatCannotBeWrittenIsReleased(t *testing.T) {
 	if !strings.Contains(logs.String(), fakeID.String()) || strings.Contains(logs.String(), fakeLeaseSecret) {
 		t.Errorf("logs: %s", &logs)
 	}
+}
+
+func TestUndeliveredOneShotGrantIsReleasedAfterAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failures := []error{api.ErrOutcomeUnknown, &api.UnavailableError{}, context.DeadlineExceeded}
+		svc := &fakeService{do: func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
+			if cmd.GetEndLease() == nil || len(failures) == 0 {
+				return fakeResult(cmd), nil
+			}
+			err := failures[0]
+			failures = failures[1:]
+			return nil, err
+		}}
+		s := New(Config{}, svc)
+		defer s.stopServing()
+		s.Handler().ServeHTTP(&brokenWriter{*httptest.NewRecorder()}, localRequest("POST", acquirePath, ""))
+		if sent := svc.sent(); len(sent) != 5 {
+			t.Errorf("commands %v, want the acquire and four tries to end its lease", sent)
+		}
+	})
 }
 
 // halfClosed returns a context as net/http gives it to a request after the client has
@@ -178,10 +199,14 @@ func TestHalfClosedClientGetsItsAnswer(t *testing.T) {
 	}
 }
 
-// A client that waits under an Idempotency-Key may connect again and repeat its request:
-// until then its first request keeps the place in the queue.
-func TestAWaitWithAKeyOutlivesItsConnection(t *testing.T) {
-	for header, grace := range map[string]time.Duration{"": 0, "Idempotency-Key: k\r\n": keyedWaitGrace} {
+// The grace period of a wait with an Idempotency-Key is the leader's: the node closes its call immediately,
+// unless the client may only have closed its side after the request.
+func TestAWaitEndsWithItsConnection(t *testing.T) {
+	const key = "Idempotency-Key: k\r\n"
+	for _, c := range []struct {
+		header            string
+		closeAfter, grace time.Duration
+	}{{"", 0, 0}, {key, minKeyedWait, 0}, {key, 0, minKeyedWait}} {
 		var waiting, ended chan struct{}
 		service := func() Service {
 			waiting, ended = make(chan struct{}), make(chan struct{})
@@ -195,13 +220,14 @@ func TestAWaitWithAKeyOutlivesItsConnection(t *testing.T) {
 		serveInBubble(t, service, func(dial func() net.Conn) {
 			conn := dial()
 			body := `{"wait":"10m"}`
-			send(conn, "POST "+acquirePath+head+header+"Content-Length: "+itoa(len(body))+"\r\n\r\n"+body)
+			send(conn, "POST "+acquirePath+head+c.header+"Content-Length: "+itoa(len(body))+"\r\n\r\n"+body)
 			<-waiting
+			time.Sleep(c.closeAfter)
 			begin := time.Now()
 			conn.Close()
 			<-ended
-			if took := time.Since(begin); took != grace {
-				t.Errorf("with %q the wait ended %v after its connection, want %v", header, took, grace)
+			if took := time.Since(begin); took != c.grace {
+				t.Errorf("%+v: the wait ended %v after its connection", c, took)
 			}
 		})
 	}

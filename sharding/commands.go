@@ -22,6 +22,11 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 		return nil, err
 	}
 	waits := cmd.GetAcquire().GetWaitMs() > 0
+	if waits && cmd.Key != nil && topology.ClusterFormat < lease.GraceFormat {
+		var done func()
+		ctx, done = outlastClient(ctx)
+		defer done()
+	}
 	e, answer, err := r.core.NewCommand(cmd)
 	result, err := finishRequest(ctx, r, e, answer, err)
 	if held := (*lease.LockHeldError)(nil); waits && errors.As(err, &held) && scattered(topology.Ring, cmd.GetAcquire()) {
