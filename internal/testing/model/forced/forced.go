@@ -13,7 +13,8 @@ type Rule string
 
 // The rules.
 const (
-	ReadsAfterGrant    Rule = "the read at home begins after the grant"
+	ReadsAfterChange   Rule = "a read at home that overlaps the acquire counts only if the lock has not changed since"
+	ReadsAfterLoss     Rule = "such a read counts only if the lock is not listed as lost"
 	ReadForgetsLoss    Rule = "the read at home removes the loss of an earlier token"
 	ForgetsOnlyEarlier Rule = "a loss is removed only for a greater token"
 	KeepsGreaterToken  Rule = "a late note does not replace the loss of a greater token"
@@ -27,7 +28,7 @@ const (
 // The violations.
 const (
 	unnoticedLoss = "S1: a client relies on a lock that was taken from it, and its keepalives do not say so"
-	endedGrant    = "S6: a client is granted a lock after its lease has ended"
+	endedGrant    = "S6: a client is granted a lock that was not available to it while its lease lived"
 	staleLoss     = "R24: a lock that was granted again is still listed as lost"
 	overtaken     = "R24: a new holder makes a forced release begin again, although its barrier stands"
 	closedForever = "progress: a request waits for a free lock forever"
@@ -47,8 +48,12 @@ func (t tokenSet) has(token uint8) bool { return t&(1<<token) != 0 }
 type acquire struct {
 	isOpen, isQueued bool
 	token            uint8 // of its grant
-	isAfterEnd       bool  // the lease had ended at the grant
-	wasRead          bool  // without ReadsAfterGrant: a read has found the lease alive
+	// wasPossible is set if the lease has lived since the request began and the lock last changed. The request could
+	// have taken effect then, with the same result (S6).
+	wasPossible   bool
+	wasRead       bool // a read that began with the request has found the lease alive
+	hasMissedLoss bool // that read has found the lock listed as lost
+	hasChanged    bool // the lock, between the start of the request and its grant
 }
 
 // release is the forced release in progress.
@@ -109,13 +114,25 @@ func (s *state) grant() {
 		s.lastToken++
 		s.holder = s.lastToken
 	}
-	s.acquire.isQueued, s.acquire.token, s.acquire.isAfterEnd = false, s.holder, s.hasEnded
+	s.acquire.isQueued, s.acquire.token = false, s.holder
+}
+
+// changeLock records a change by another request.
+func (s *state) changeLock(holder uint8, hasBarrier bool) {
+	s.holder, s.hasBarrier = holder, hasBarrier
+	if s.acquire.isOpen && s.acquire.token == 0 {
+		s.acquire.hasChanged, s.acquire.wasPossible = true, !s.hasEnded
+	}
 }
 
 func (x *stepper) acquireSteps() {
 	was, a := &x.From, x.From.acquire
 	x.Step(!a.isOpen && was.lastToken < maxToken, model.Chosen("the client sends an acquire"), func(s *state) {
-		s.acquire.isOpen, s.acquire.wasRead = true, !x.keeps(ReadsAfterGrant) && !s.hasEnded
+		s.acquire.isOpen, s.acquire.wasPossible = true, !s.hasEnded
+	})
+	mayUseRead := !was.hasEnded && (was.lostToken == 0 || !x.keeps(ReadsAfterLoss))
+	x.Step(a.isOpen && mayUseRead, model.Chosen("the overlapping read finds the lease alive"), func(s *state) {
+		s.acquire.wasRead, s.acquire.hasMissedLoss = true, s.lostToken != 0
 	})
 	x.Step(a.isOpen && !a.isQueued && a.token == 0, model.Step{Text: "the acquire is applied"}, func(s *state) {
 		s.acquire.isQueued = true
@@ -127,19 +144,26 @@ func (x *stepper) acquireSteps() {
 		(*state).grant)
 
 	isLossStale := was.lostToken != 0 && was.lostToken < a.token
+	respond := func(s *state, hasMissedLoss bool) {
+		s.acquire, s.reliesOn = acquire{}, a.token
+		if !a.wasPossible {
+			s.fault = endedGrant
+		} else if isLossStale && hasMissedLoss {
+			s.fault = staleLoss
+		}
+	}
+	isConfirmed := a.token != 0 && a.wasRead && (!a.hasChanged || !x.keeps(ReadsAfterChange))
+	x.Step(isConfirmed, model.Chosen("the overlapping read confirms the grant"), func(s *state) {
+		respond(s, a.hasMissedLoss)
+	})
 	x.Step(a.token != 0, model.Step{Text: "the lease is read at home"}, func(s *state) {
 		switch {
-		case s.hasEnded && !a.wasRead:
+		case s.hasEnded:
 			s.acquire = acquire{} // 404
 		case isLossStale && x.keeps(ReadForgetsLoss):
 			s.removals |= 1 << a.token
 		default:
-			s.acquire, s.reliesOn = acquire{}, a.token
-			if a.isAfterEnd {
-				s.fault = endedGrant
-			} else if isLossStale {
-				s.fault = staleLoss
-			}
+			respond(s, true)
 		}
 	})
 	x.Step(was.reliesOn != 0 && !a.isOpen, model.Chosen("the client releases the lock"), func(s *state) {
@@ -172,7 +196,8 @@ func (x *stepper) homeSteps() {
 func (x *stepper) releaseSteps() {
 	was, r := &x.From, x.From.release
 	beginRound := func(s *state) {
-		s.release, s.hasBarrier = release{notedToken: s.holder}, true
+		s.release = release{notedToken: s.holder}
+		s.changeLock(s.holder, true)
 		s.notes |= 1 << s.holder
 	}
 	mayBegin := r.notedToken == 0 && was.holder != 0 && was.releaseCount < maxReleases
@@ -183,7 +208,8 @@ func (x *stepper) releaseSteps() {
 	mayContinue := r.isNoted || r.notedToken != 0 && !x.keeps(NotesFirst)
 	x.Step(mayContinue, model.Step{Text: "the forced release continues"}, func(s *state) {
 		if s.holder <= r.notedToken || !x.keeps(ChecksNotedToken) {
-			s.holder, s.release, s.hasBarrier = 0, release{}, false
+			s.release = release{}
+			s.changeLock(0, false)
 			return
 		}
 		if s.hasBarrier {
@@ -195,6 +221,6 @@ func (x *stepper) releaseSteps() {
 		s.release = release{}
 	})
 	x.Step(was.hasBarrier && x.keeps(BarrierExpires), model.Step{Text: "the barrier expires"}, func(s *state) {
-		s.hasBarrier = false
+		s.changeLock(s.holder, false)
 	})
 }

@@ -2,12 +2,13 @@ package forced
 
 import "testing"
 
-func TestRulesSuffice(t *testing.T) { Explore("").ExpectNoViolation(t, 4_363) }
+func TestRulesSuffice(t *testing.T) { Explore("").ExpectNoViolation(t, 9_466) }
 
 // TestRulesAreNeeded leaves out one rule at a time.
 func TestRulesAreNeeded(t *testing.T) {
 	for rule, violation := range map[Rule]string{
-		ReadsAfterGrant:    endedGrant,
+		ReadsAfterChange:   endedGrant,
+		ReadsAfterLoss:     staleLoss,
 		ReadForgetsLoss:    staleLoss,
 		ForgetsOnlyEarlier: unnoticedLoss,
 		KeepsGreaterToken:  unnoticedLoss,

@@ -5,6 +5,9 @@
 // All slots of a group are one slot: a collision only refuses more tickets. Leaders are not modelled, because every
 // step here depends on replicated state alone. Transactions are in package twopc, and the steps of a move in package
 // moves.
+//
+// The model relies on tickets alone. Package lease also ignores the registration of an acquire whose Register has found
+// the namespace in the home group.
 package registration
 
 import "lockd/internal/testing/model"
@@ -25,7 +28,7 @@ const (
 	DropCancelsWaits  Rule = "a Drop removes queue entries"
 	ActivateRaises    Rule = "Activate raises the slots"
 	ThawRaises        Rule = "Thaw raises the slots"
-	RaisesAbove       Rule = "Activate and Thaw take a new number for the slots"
+	RaisesAbove       Rule = "Activate and Thaw raise the slots above the counter"
 	CounterFollows    Rule = "Activate raises the counter to the old group's counter"
 	SplitsAfresh      Rule = "a move that separates a lease from its lock lists the namespace under a new number"
 )
@@ -50,6 +53,8 @@ func (g *group) nextNumber() uint8 {
 	return g.counter
 }
 
+func (g *group) invalidateTickets() { g.slot = g.counter + 1 }
+
 type phase uint8
 
 const (
@@ -62,6 +67,7 @@ const (
 type request struct {
 	phase  phase
 	ticket uint8
+	number uint8 // from Register
 }
 
 type lockEntry uint8
@@ -91,6 +97,7 @@ type state struct {
 
 	// The namespace.
 	isRegistered, rivalHolds bool
+	registeredAs             uint8 // the number under which the home has listed it
 	entry                    lockEntry
 
 	// Messages on their way.
@@ -167,17 +174,17 @@ func (x *stepper) requestSteps(i uint8) {
 	needsTicket := !was.isRegistered && !was.isLocal()
 	isNext := i == 0 || was.requests[i-1].phase != unsent // the requests are alike
 	x.Step(r.phase == unsent && isNext && needsTicket, step("gets a ticket"), func(s *state) {
-		s.requests[i] = request{phase: hasTicket, ticket: s.groups[s.lockAt].counter}
+		s.requests[i] = request{phase: hasTicket, ticket: s.groups[s.lockAt].nextNumber()}
 	})
 	x.Step(r.phase == needsRetry && needsTicket, step("gets a ticket, and skips Register"), func(s *state) {
-		s.requests[i] = request{phase: isResent, ticket: s.groups[s.lockAt].counter}
+		s.requests[i] = request{phase: isResent, ticket: s.groups[s.lockAt].nextNumber()}
 	})
 
 	mayRegister := was.left.Registers > 0 && !was.isFrozen && (!was.hasEnded || !x.keeps(NeedsLiveLease))
 	x.Step(mayRegister && r.phase != unsent, step("has a Register applied whose response is lost"), x.register)
 	x.Step(mayRegister && r.phase == hasTicket, step("registers"), func(s *state) {
 		x.register(s)
-		s.requests[i].phase = isResent
+		s.requests[i].phase, s.requests[i].number = isResent, s.listedAs
 	})
 	x.Step(mayRegister && r.phase == unsent && !x.keeps(TicketComesFirst), step("registers early"), func(s *state) {
 		x.register(s)
@@ -186,7 +193,7 @@ func (x *stepper) requestSteps(i uint8) {
 
 	isValid := r.ticket >= was.groups[was.lockAt].slot || !x.keeps(ChecksTicket)
 	x.Step(r.phase == isResent && needsTicket && isValid, step("arrives with its ticket"), func(s *state) {
-		s.isRegistered = true
+		s.isRegistered, s.registeredAs = true, r.number
 		s.acquire()
 	})
 }
@@ -208,6 +215,13 @@ func (x *stepper) trimSteps() {
 		s.trims |= 1 << s.listedAs
 	})
 	isIdle := was.entry == noEntry || was.entry == waiter && !x.keeps(TrimSparesWaiters) || was.isLocal()
+	mayReport := was.isRegistered && isIdle && was.left.Trims > 0
+	x.Step(mayReport, model.Chosen("the group removes the registration and reports it, as for a one-shot lease"),
+		func(s *state) {
+			s.left.Trims--
+			s.trimResponses |= 1 << s.registeredAs
+			s.removeRegistration(true)
+		})
 	for n := uint8(1); (was.trims|was.trimResponses)>>n != 0; n++ {
 		arrives := model.Step{Text: "trim {n} finds no remote lease in use", Token: n, Chosen: true}
 		x.Step(was.trims.has(n) && isIdle && was.left.Trims > 0, arrives, func(s *state) {
@@ -224,10 +238,10 @@ func (x *stepper) trimSteps() {
 }
 
 func (s *state) removeRegistration(alwaysRaises bool) {
-	if g := &s.groups[s.lockAt]; s.isRegistered || alwaysRaises {
-		g.slot = g.nextNumber()
+	if s.isRegistered || alwaysRaises {
+		s.groups[s.lockAt].invalidateTickets()
 	}
-	s.isRegistered = false
+	s.isRegistered, s.registeredAs = false, 0
 }
 
 func (x *stepper) endSteps() {
@@ -290,6 +304,7 @@ func (x *stepper) split(s *state) {
 	if x.keeps(SplitsAfresh) {
 		s.listedAs = s.groups[s.homeAt].nextNumber()
 	}
+	s.registeredAs = s.listedAs
 }
 
 // merge adds a range to a group. If the lease and its lock are together again, the lease is local.
@@ -298,14 +313,14 @@ func (x *stepper) merge(s *state, to groupID, exportedCounter uint8, raises Rule
 	if x.keeps(CounterFollows) {
 		g.counter = max(g.counter, exportedCounter)
 	}
-	if x.keeps(RaisesAbove) {
-		g.nextNumber()
-	}
-	if x.keeps(raises) {
+	switch {
+	case !x.keeps(RaisesAbove):
 		g.slot = g.counter
+	case x.keeps(raises):
+		g.invalidateTickets()
 	}
 	if s.isLocal() {
-		s.isRegistered, s.listedAs = false, 0
+		s.isRegistered, s.registeredAs, s.listedAs = false, 0, 0
 		if s.hasEnded {
 			s.entry = noEntry
 		}

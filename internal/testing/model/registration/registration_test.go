@@ -8,8 +8,8 @@ var (
 )
 
 func TestRulesSuffice(t *testing.T) {
-	Explore(withoutMoves, "").ExpectNoViolation(t, 5_122)
-	Explore(withMoves, "").ExpectNoViolation(t, 102_336)
+	Explore(withoutMoves, "").ExpectNoViolation(t, 12_402)
+	Explore(withMoves, "").ExpectNoViolation(t, 92_340)
 }
 
 // TestRulesAreNeeded leaves out one rule at a time.

@@ -21,11 +21,11 @@ const (
 	SparesEarlierTerms   Rule = "the leader never takes back a grant of an earlier term"
 	WaitOverKeepsGrant   Rule = "the end of a wait takes no grant back"
 	CancelNamesSend      Rule = "a Cancel has no effect after a later send"
-	ReplayIsRecipient    Rule = "an attempt that gets the grant of its key becomes a recipient"
-	RepeatIsRecipient    Rule = "an attempt that finds the lock held by its lease becomes a recipient"
+	ReplayClaimsKey      Rule = "a retry that gets the grant of its key protects it from a Cancel"
+	SparesSharedGrant    Rule = "the grant of a key stays if one of its attempts was attached"
+	CancelNamesIndex     Rule = "the Cancel of a keyed grant names the record of its key"
 	CancelDeletesKey     Rule = "a Cancel deletes the key of the grant that it takes back"
-	KeyStaysWhileUsed    Rule = "a Cancel keeps a key that another attempt has used"
-	CancelKeepsVoidKey   Rule = "a Cancel keeps a void key"
+	RepeatProtectsHolder Rule = "a request that finds the lock held by its lease protects it from the Cancels of others"
 	NodeCancelsUnkeyed   Rule = "the serving node cancels an unkeyed attempt whose client has left"
 	WithdrawalCancels    Rule = "a withdrawal cancels the attempts of its key and takes back their grant"
 	WithdrawalVoids      Rule = "a withdrawal voids its key"
@@ -38,7 +38,6 @@ const (
 	takenBack      = "S1: a client relies on a lock that was taken back"
 	ghostWaiter    = "R13: an attempt waits forever without a call"
 	ghostHolder    = "R13: a grant that was certainly not delivered stays"
-	grantedTwice   = "R8: a key whose grant was delivered is granted again"
 	refusedRetry   = "R8: a retry is told that its grant was released, although no client has released it"
 	afterWithdrawn = "R30: a withdrawn key holds or awaits the lock"
 )
@@ -71,12 +70,12 @@ type attempt struct {
 
 	hasCall       bool  // a call is open, perhaps at a deposed leader
 	isAttached    bool  // as the current leader believes
-	isUndelivered bool  // the current leader has granted it while it was detached
+	isUndelivered bool  // the current leader has granted it while it was detached; only without a key
 	leaderCancel  uint8 // the send for which the leader has proposed a Cancel
 	isWaitOver    bool  // the reason of that Cancel
 
 	lastSend              uint8
-	isQueued, isRecipient bool
+	isQueued, isRecipient bool // with a key, the key is the recipient
 }
 
 type keyState uint8
@@ -88,9 +87,18 @@ const (
 	void
 )
 
+// key is the idempotency key in the log and at the leader.
+type key struct {
+	state                    keyState
+	index                    uint8 // of its latest record
+	wasReplayed, isRecipient bool
+	isUndelivered            bool  // the current leader has granted it while all its attempts were detached
+	leaderCancel             uint8 // the index for which the leader has proposed a Cancel
+}
+
 type state struct {
 	attempts           [2]attempt
-	key                keyState
+	key                key
 	isHeld, rivalHolds bool
 	hasLeaderChanged   bool
 
@@ -108,6 +116,7 @@ func Explore(hasKey Clients, without Rule) model.Report {
 		NextSteps: func(s state, emit func(model.Step, state)) {
 			x := stepper{Stepper: model.NewStepper(s, emit), hasKey: hasKey, without: without}
 			x.groupSteps()
+			x.keySteps()
 			x.withdrawalSteps()
 			for i := range s.attempts {
 				x.nodeSteps(i)
@@ -122,11 +131,13 @@ func (hasKey Clients) checkState(s state, quiet bool) string {
 		switch {
 		case a.relies && !s.isHeld:
 			return takenBack
-		case s.isWithdrawn && hasKey[i] && (a.isQueued || a.isRecipient):
+		case s.isWithdrawn && hasKey[i] && (a.isQueued || s.key.isRecipient):
 			return afterWithdrawn
 		case quiet && a.isQueued && !a.hasCall:
 			return ghostWaiter
-		case quiet && a.isRecipient && (a.isUndelivered || !hasKey[i] && a.isFinished && !a.relies):
+		case quiet && a.isRecipient && (a.isUndelivered || a.isFinished && !a.relies):
+			return ghostHolder
+		case quiet && s.key.isRecipient && s.key.isUndelivered && !s.key.wasReplayed:
 			return ghostHolder
 		}
 	}
@@ -146,11 +157,7 @@ func (x *stepper) groupSteps() {
 	was := &x.From
 	x.Step(was.rivalHolds, model.Chosen("the rival releases the lock"), func(s *state) {
 		s.rivalHolds = false
-		for i := range s.attempts {
-			if s.attempts[i].isQueued {
-				x.grant(s, i)
-			}
-		}
+		x.grant(s, [2]bool{s.attempts[0].isQueued, s.attempts[1].isQueued})
 	})
 	mayRelease := (was.attempts[0].relies || was.attempts[1].relies) && !was.wasReleased
 	x.Step(mayRelease, model.Chosen("a client releases the lock"), func(s *state) {
@@ -162,6 +169,7 @@ func (x *stepper) groupSteps() {
 	})
 	x.Step(!was.hasLeaderChanged, model.Chosen("the leader changes"), func(s *state) {
 		s.hasLeaderChanged = true
+		s.key.isUndelivered, s.key.leaderCancel = s.key.isRecipient && !x.keeps(SparesEarlierTerms), 0
 		for i := range s.attempts {
 			a := &s.attempts[i]
 			a.hasCall = a.hasCall && !x.keeps(DeposedFailsCalls)
@@ -174,11 +182,31 @@ func (x *stepper) groupSteps() {
 
 func (s *state) removeHolder() {
 	s.isHeld = false
-	if s.key == granted {
-		s.key = released
+	if s.key.state == granted {
+		s.key.state = released
 	}
+	s.clearRecipients()
+}
+
+func (s *state) clearRecipients() {
+	s.key.isRecipient, s.key.isUndelivered = false, false
 	for i := range s.attempts {
 		s.attempts[i].isRecipient, s.attempts[i].isUndelivered = false, false
+	}
+}
+
+func (s *state) hasRecipient() bool {
+	return s.key.isRecipient || s.attempts[0].isRecipient || s.attempts[1].isRecipient
+}
+
+// removeRecipient releases the lock with its last recipient.
+func (s *state) removeRecipient(isRecipient *bool) {
+	if !*isRecipient {
+		return
+	}
+	*isRecipient = false
+	if !s.hasRecipient() {
+		s.removeHolder()
 	}
 }
 
@@ -230,35 +258,60 @@ func (x *stepper) applySend(s *state, i int, send uint8) {
 	a.hasCall = send == a.sendCount && !a.isFinished
 	a.isAttached = a.hasCall
 	switch {
-	case x.hasKey[i] && s.key == void:
-		a.respond(false)
-	case x.hasKey[i] && s.key == released:
-		if !s.wasReleased {
+	case x.hasKey[i] && s.key.state != noKey:
+		if s.key.state == released && !s.wasReleased {
 			s.fault = refusedRetry
 		}
-		a.respond(false)
-	case x.hasKey[i] && s.key == granted:
-		a.isRecipient = a.isRecipient || x.keeps(ReplayIsRecipient)
-		a.isUndelivered = a.isRecipient && !a.isAttached
-		a.respond(true)
+		s.key.wasReplayed = s.key.state == granted && x.keeps(ReplayClaimsKey)
+		a.respond(s.key.state == granted)
 	case s.rivalHolds:
 		a.isQueued = true
-	case s.isHeld && !x.keeps(RepeatIsRecipient):
-		a.respond(true)
+	case s.isHeld:
+		x.repeatGrant(s, i)
 	default:
-		x.grant(s, i)
+		x.grant(s, [2]bool{i == 0, i == 1})
 	}
 }
 
-func (x *stepper) grant(s *state, i int) {
-	if x.hasKey[i] {
-		if s.wasKeyDelivered {
-			s.fault = grantedTwice
+// grant makes the lease a holder, for some attempts.
+func (x *stepper) grant(s *state, isGranted [2]bool) {
+	var isKeyAttached, isKeyDetached bool
+	for i := range s.attempts {
+		a := &s.attempts[i]
+		switch {
+		case !isGranted[i]:
+			continue
+		case x.hasKey[i]:
+			isKeyAttached, isKeyDetached = isKeyAttached || a.isAttached, isKeyDetached || !a.isAttached
+		default:
+			a.isRecipient, a.isUndelivered = true, !a.isAttached
 		}
-		s.key = granted
+		s.isHeld = true
+		a.respond(true)
 	}
+	if isKeyAttached || isKeyDetached {
+		s.key.store(granted)
+		s.key.isRecipient, s.key.isUndelivered = true, isKeyDetached && (!isKeyAttached || !x.keeps(SparesSharedGrant))
+	}
+}
+
+func (k *key) store(state keyState) {
+	*k = key{state: state, index: k.index + 1, leaderCancel: k.leaderCancel}
+}
+
+// repeatGrant responds with the holder that the lease has. A holder without recipients is never taken back.
+func (x *stepper) repeatGrant(s *state, i int) {
 	a := &s.attempts[i]
-	s.isHeld, a.isRecipient, a.isUndelivered = true, true, !a.isAttached
+	if x.hasKey[i] {
+		s.key.store(granted)
+	}
+	switch {
+	case !x.keeps(RepeatProtectsHolder):
+	case x.hasKey[i]:
+		s.clearRecipients()
+	case s.hasRecipient():
+		a.isRecipient, a.isUndelivered = true, !a.isAttached
+	}
 	a.respond(true)
 }
 
@@ -287,23 +340,32 @@ func (x *stepper) cancelSteps(i int) {
 }
 
 func (x *stepper) applyCancel(s *state, i int, send uint8, takesBack bool) {
-	a, other := &s.attempts[i], &s.attempts[1-i]
-	switch {
+	switch a := &s.attempts[i]; {
 	case send < a.lastSend && x.keeps(CancelNamesSend):
 	case a.isQueued:
 		a.respond(false)
-	case x.hasKey[i] && s.key == void && !x.keeps(CancelKeepsVoidKey):
-		s.key = noKey
-	case a.isRecipient && takesBack:
-		a.isRecipient, a.isUndelivered = false, false
-		isKeyUsed := x.hasKey[1-i] && other.isRecipient && x.keeps(KeyStaysWhileUsed)
-		if x.hasKey[i] && !isKeyUsed && x.keeps(CancelDeletesKey) {
-			s.key = noKey
-		}
-		if !other.isRecipient {
-			s.removeHolder()
-		}
+	case takesBack:
+		a.isUndelivered = false
+		s.removeRecipient(&a.isRecipient)
 	}
+}
+
+// keySteps takes back the grant of the key. Its Cancel can be applied again.
+func (x *stepper) keySteps() {
+	was := x.From.key
+	isUndelivered := was.isUndelivered && x.keeps(TakesBackUndelivered)
+	x.Step(isUndelivered, model.Step{Text: "the grace of the key is over"}, func(s *state) {
+		s.key.leaderCancel = was.index
+	})
+	isCurrent := was.leaderCancel == was.index || was.leaderCancel != 0 && !x.keeps(CancelNamesIndex)
+	x.Step(isCurrent && was.isRecipient && !was.wasReplayed, model.Step{Text: "the Cancel of the key is applied"},
+		func(s *state) {
+			s.key.isUndelivered = false
+			s.removeRecipient(&s.key.isRecipient)
+			if x.keeps(CancelDeletesKey) {
+				s.key.state = noKey
+			}
+		})
 }
 
 func (x *stepper) withdrawalSteps() {
@@ -311,23 +373,22 @@ func (x *stepper) withdrawalSteps() {
 	x.Step(!was.isWithdrawing && !was.wasKeyDelivered, model.Chosen("the client withdraws its key"), func(s *state) {
 		s.isWithdrawing = true
 	})
-	// It may be applied again at any time.
-	x.Step(was.isWithdrawing, model.Chosen("the withdrawal is applied"), func(s *state) {
-		s.isWithdrawn, s.key = true, noKey
-		if x.keeps(WithdrawalVoids) {
-			s.key = void
+	x.Step(was.isWithdrawing && !was.isWithdrawn, model.Chosen("the withdrawal is applied"), func(s *state) {
+		s.isWithdrawn = true
+		if !x.keeps(WithdrawalSpares) && s.key.isRecipient {
+			s.removeHolder()
 		}
-		wasRecipient := false
-		for i := range s.attempts {
-			if a := &s.attempts[i]; x.hasKey[i] && x.keeps(WithdrawalCancels) {
-				wasRecipient = wasRecipient || a.isRecipient
-				a.isRecipient, a.isUndelivered = false, false
-				a.respond(false)
+		if x.keeps(WithdrawalCancels) {
+			s.removeRecipient(&s.key.isRecipient)
+			for i := range s.attempts {
+				if x.hasKey[i] {
+					s.attempts[i].respond(false)
+				}
 			}
 		}
-		isNeeded := s.attempts[0].isRecipient || s.attempts[1].isRecipient
-		if wasRecipient && (!isNeeded || !x.keeps(WithdrawalSpares)) {
-			s.removeHolder()
+		s.key.state, s.key.isUndelivered = noKey, false
+		if x.keeps(WithdrawalVoids) {
+			s.key.state = void
 		}
 	})
 }

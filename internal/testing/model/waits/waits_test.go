@@ -3,8 +3,8 @@ package waits
 import "testing"
 
 func TestRulesSuffice(t *testing.T) {
-	Explore(KeyAndRetry, "").ExpectNoViolation(t, 19_276)
-	Explore(KeyAndUnkeyed, "").ExpectNoViolation(t, 29_020)
+	Explore(KeyAndRetry, "").ExpectNoViolation(t, 46_606)
+	Explore(KeyAndUnkeyed, "").ExpectNoViolation(t, 65_259)
 }
 
 // TestRulesAreNeeded leaves out one rule at a time.
@@ -19,13 +19,13 @@ func TestRulesAreNeeded(t *testing.T) {
 		{DeposedFailsCalls, KeyAndRetry, takenBack},
 		{TakesBackUndelivered, KeyAndRetry, ghostHolder},
 		{SparesEarlierTerms, KeyAndRetry, takenBack},
-		{WaitOverKeepsGrant, KeyAndRetry, takenBack},
-		{CancelNamesSend, KeyAndRetry, takenBack},
-		{ReplayIsRecipient, KeyAndRetry, takenBack},
-		{RepeatIsRecipient, KeyAndUnkeyed, takenBack},
+		{WaitOverKeepsGrant, KeyAndUnkeyed, takenBack},
+		{CancelNamesSend, KeyAndUnkeyed, takenBack},
+		{ReplayClaimsKey, KeyAndRetry, takenBack},
+		{SparesSharedGrant, KeyAndRetry, takenBack},
+		{CancelNamesIndex, KeyAndRetry, takenBack},
 		{CancelDeletesKey, KeyAndRetry, refusedRetry},
-		{KeyStaysWhileUsed, KeyAndRetry, grantedTwice},
-		{CancelKeepsVoidKey, KeyAndRetry, afterWithdrawn},
+		{RepeatProtectsHolder, KeyAndUnkeyed, takenBack},
 		{NodeCancelsUnkeyed, KeyAndUnkeyed, ghostHolder},
 		{WithdrawalCancels, KeyAndRetry, afterWithdrawn},
 		{WithdrawalVoids, KeyAndRetry, afterWithdrawn},
