@@ -2,6 +2,7 @@ package lease
 
 import (
 	"fmt"
+	"testing"
 
 	"google.golang.org/protobuf/proto"
 
@@ -125,5 +126,78 @@ func (w *world) auditRegistrations(at int, cmd *leasepb.Command) {
 				w.t.Fatalf("group %d after %v: %v is registered for %s, and its home does not know", at, cmd, k.lease, k.namespace)
 			}
 		}
+	}
+}
+
+func forLockGroup(cmd *leasepb.Command) *leasepb.Command {
+	cmd.Format, cmd.GetAcquire().ForLockGroup = RegistrationFormat, true
+	return cmd
+}
+
+// mustRegister completes the exchange for an acquire that is refused with NEEDS_REGISTRATION. It returns the result of
+// Register if that is a refusal, else that of the next send.
+func mustRegister(t *testing.T, home, lockGroup *State, cmd *leasepb.Command) *leasepb.Result {
+	t.Helper()
+	refusal := lockGroup.Apply(1, 1, cmd).Result
+	if refusal.Code != leasepb.Code_NEEDS_REGISTRATION {
+		t.Fatalf("%v needs no registration: %v", cmd, refusal)
+	}
+	r := home.Apply(1, 1, RegisterCommand(cmd, refusal.Ticket)).Result
+	if r.Code != leasepb.Code_OK {
+		return r
+	}
+	cmd.GetAcquire().Registration = r.Registration
+	return lockGroup.Apply(1, 1, cmd).Result
+}
+
+// R8: the retry of an acquire from before the upgrade must find its key at home, or it would get the released lock
+// a second time. Another request has registered the lease by then.
+func TestR29KeyOfAnEarlierFormatIsFoundAtHome(t *testing.T) {
+	id, s, claim := numberedLease(1), New(), ownAll()
+	claim.Format = RegistrationFormat - 1
+	mustApply(t, s, claim)
+	mustApply(t, s, createCommand(id))
+	mustApply(t, s, withTestKey('a', farAcquire(id, "x")))
+	mustApply(t, s, &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{Lease: id[:], Multi: true}}})
+	s = mustDecode(t, s.Snapshot())
+
+	retry := func() *leasepb.Command { return forLockGroup(withTestKey('a', farAcquire(id, "x"))) }
+	if r := s.Apply(1, 1, retry()).Result; r.Code != leasepb.Code_NEEDS_TRANSACTION {
+		t.Errorf("the retry in the home group: %v", r)
+	}
+	home := moveHome(t, s)
+	if r := mustRegister(t, home, s, forLockGroup(withTestKey('b', farAcquire(id, "y")))); r.Code != leasepb.Code_OK {
+		t.Fatalf("a new key: %v", r)
+	}
+	if r := mustRegister(t, home, s, retry()); r.Code != leasepb.Code_NEEDS_TRANSACTION {
+		t.Errorf("the retry in another group: %v", r)
+	}
+	mustApply(t, s, forLockGroup(farAcquire(id, "unkeyed")))
+}
+
+// R26: a backup has the registrations of a lease, and the restored cluster must not grant it locks under them.
+func TestR29RestoreLeavesNoRegistration(t *testing.T) {
+	id, far := numberedLease(1), New()
+	mustApply(t, far, ownAll())
+	mustApply(t, far, createCommand(id))
+	home := moveHome(t, far)
+	granted := mustRegister(t, home, far, forLockGroup(farAcquire(id, "x")))
+
+	restored := mustCombine(t, far, home)
+	restored.FenceLeases()
+	homePart, err := restored.SplitOff([]*leasepb.HashRange{around("jobs")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	home = mustDecode(t, homePart)
+	if !restored.HoldsLock(id, "far", "x") {
+		t.Error("the lease has lost its lock")
+	}
+	if r := mustRegister(t, home, restored, forLockGroup(farAcquire(id, "y"))); r.Code != leasepb.Code_LEASE_NOT_FOUND {
+		t.Errorf("a new acquire: %v", r)
+	}
+	confirmation, _ := home.ConfirmLease(id, granted.Grants)
+	if r := ConfirmedResult(granted, confirmation); r.Code != leasepb.Code_LEASE_NOT_FOUND {
+		t.Errorf("a replayed grant: %v", r)
 	}
 }
