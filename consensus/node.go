@@ -79,7 +79,7 @@ type Config struct {
 	// the process gets its text. It must refuse a name that from does not prove. It may be
 	// called before Open returns. If it is nil, all processes are refused.
 	AnswerJoinRequest func(ctx context.Context, from transport.PeerIdentity, payload []byte) ([]byte, error)
-	// PeerConnected and PeerDisconnected are called when another process becomes able or
+	// PeerConnected and PeerDisconnected, if set, are called when another process becomes able or
 	// unable to send requests to this node.
 	PeerConnected, PeerDisconnected func(transport.Hello)
 	// Fatal is called once when the node cannot continue: its disk failed, its data are
@@ -563,7 +563,9 @@ func (h *transportHandler) PeerConnected(p transport.Hello) {
 		h.transport.SetPeerAddr(p.Node, p.PeerListen)
 	}
 	h.mu.Unlock()
-	h.cfg.PeerConnected(p)
+	if h.cfg.PeerConnected != nil {
+		h.cfg.PeerConnected(p)
+	}
 }
 
 func (h *transportHandler) PeerDisconnected(p transport.Hello) {
@@ -574,7 +576,9 @@ func (h *transportHandler) PeerDisconnected(p transport.Hello) {
 		report := peerReport{reportDisconnected, NodeID(p.Node)}
 		g.postReport(report, func(now time.Duration) { g.replica.PeerDisconnected(now, report.node) })
 	}
-	h.cfg.PeerDisconnected(p)
+	if h.cfg.PeerDisconnected != nil {
+		h.cfg.PeerDisconnected(p)
+	}
 }
 
 func (h *transportHandler) PeerUnreachable(to uint64) {

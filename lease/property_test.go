@@ -397,6 +397,9 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 		})
 		h.state.derived.lockEntries.Scan(func(p *lockEntry) bool {
 			for _, r := range p.recipients {
+				if r.attemptID.Boot > 3 {
+					continue // not of the three processes, but a key, which no node cancels as an attempt
+				}
 				waits = append(waits, WaitingAttempt{Attempt: r.attemptID, SendCount: r.sendCount, Lease: p.lease, Namespace: p.lock.namespace, Lock: p.lock.lock})
 			}
 			return true

@@ -36,13 +36,12 @@ type CoreConfig struct {
 // belong to the goroutines of their groups.
 type Core struct {
 	*routing.Requests
-	adoption     adoption
-	dataGroups   datagroup.Config
-	system       systemgroup.Config
-	processLinks *datagroup.ProcessLinks
-	renewalPace  renewalPace
-	shards       atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
-	deadlocks    atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
+	adoption    adoption
+	dataGroups  datagroup.Config
+	system      systemgroup.Config
+	renewalPace renewalPace
+	shards      atomic.Pointer[map[consensus.GroupID]*datagroup.Shard] // the map is replaced, never changed
+	deadlocks   atomic.Pointer[[]*shardpb.Deadlock]                    // nil unless this node leads the system group
 }
 
 // adoption is the part of a Core that belongs to the caller of AdoptTopology.
@@ -59,7 +58,7 @@ type adoption struct {
 // NewCore returns the Core of a process that has just started.
 func NewCore(c CoreConfig) *Core {
 	core := &Core{
-		Requests: routing.NewRequests(c.Requests), dataGroups: c.DataGroups, system: c.SystemGroup, processLinks: datagroup.NewProcessLinks(c.Requests.Boot, c.Requests.Now),
+		Requests: routing.NewRequests(c.Requests), dataGroups: c.DataGroups, system: c.SystemGroup,
 		adoption: adoption{learnedTopology: routing.NewTopologyCache(), index: c.AdoptedIndex, knownMembers: c.SystemGroup.InitialMembers},
 	}
 	core.adoption.replicaIDs = make(map[consensus.GroupID]consensus.ReplicaID)
@@ -143,7 +142,7 @@ func (c *Core) AdoptTopology(t *routing.Topology, host ReplicaHost) error {
 		if shards[id] != nil || !hosted {
 			continue
 		}
-		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, c.processLinks, c.Requests)
+		sh := datagroup.NewShard(id, g.Ranges, c.dataGroups, nil, c.Requests)
 		sh.FirstCounter = g.FirstCounter
 		c.adoption.replicaIDs[id] = c.placedReplica(g)
 		if err := host.StartReplica(id, c.adoption.replicaIDs[id], routing.NodeIDs(begin), sh); err != nil {
@@ -204,11 +203,15 @@ func (c *Core) deleteRemovedReplicas(t *routing.Topology, store storage.Store) e
 	return nil
 }
 
-// LinkOpened notes that a process, given by its random number, can send requests here.
-func (c *Core) LinkOpened(boot uint64) { c.processLinks.LinkOpened(boot) }
+// LinkOpened has no effect.
+//
+// Deprecated: A leader follows the call of each waiting request, not the connections of processes.
+func (c *Core) LinkOpened(uint64) {}
 
-// LinkClosed is the opposite of LinkOpened.
-func (c *Core) LinkClosed(boot uint64) { c.processLinks.LinkClosed(boot) }
+// LinkClosed has no effect.
+//
+// Deprecated: See LinkOpened.
+func (c *Core) LinkClosed(uint64) {}
 
 // ServeRequest answers a request of the node from. replica returns this node's replica
 // of a group, or nil. reply is called once, now or later. cancel, if not nil, tells that

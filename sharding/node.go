@@ -186,9 +186,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},
-		PeerConnected:    func(h transport.Hello) { core.LinkOpened(h.Boot) },
-		PeerDisconnected: func(h transport.Hello) { core.LinkClosed(h.Boot) },
-		Fatal:            cfg.Fatal, Observer: cfg.Observer, Logger: cfg.Logger,
+		Fatal: cfg.Fatal, Observer: cfg.Observer, Logger: cfg.Logger,
 	}, cfg.Store)
 	if err != nil {
 		return nil, err

@@ -477,7 +477,7 @@ func (c *survivingCluster) combineGroups(
 		if uint64(id) <= system.LastGroupID && system.Group(id) == nil {
 			continue // it was removed, and this node has not heard of that
 		}
-		sh := datagroup.NewShard(id, nil, datagroup.Config{}, core.processLinks, core.Requests)
+		sh := datagroup.NewShard(id, nil, datagroup.Config{}, nil, core.Requests)
 		if err := logs[id].ApplyAll(sh); err != nil {
 			return err
 		}

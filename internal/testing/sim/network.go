@@ -260,7 +260,6 @@ func (w *simulatedNetwork) connectUntilDone(from, to *simulatedNode) {
 		c.replyPipe = orderedPipe{connection: c, from: to, to: from, receiverBoot: from.bootID}
 		w.connections = append(w.connections, c)
 		to.peerRegistry.ProcessConnected(from.newHelloFor(to))
-		to.clusterCore.LinkOpened(from.bootID)
 		from.traceEvent("connected", uint64(to.id), 0, nil)
 		w.monitorConnection(c)
 	})
@@ -391,7 +390,6 @@ func (w *simulatedNetwork) noteClosedForReceiver(c *processConnection) {
 			g.PostTask(func(now time.Duration) { g.replica.PeerDisconnected(now, c.from.id) })
 		}
 		c.to.peerRegistry.ProcessDisconnected(c.fromBoot)
-		c.to.clusterCore.LinkClosed(c.fromBoot)
 	})
 }
 
