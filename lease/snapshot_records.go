@@ -347,6 +347,9 @@ func (t *transaction) code(c *snapshotCodec) {
 	codeList(c, &t.tokens, func(token *uint64, c *snapshotCodec) { codeNumber(c, token) })
 	codeNumber(c, &t.decisionNumber)
 	codeTexts(c, &t.unacknowledged)
+	if c.format >= RoundFormat {
+		t.round.code(c)
+	}
 	t.recipients.code(c)
 	c.endRecord()
 }

@@ -111,6 +111,7 @@ func (cmd checkpointTimers) validate() string {
 func (checkpointTimers) isLeaderOnly() bool { return true }
 
 func (cmd checkpointTimers) apply(s *State) *leasepb.Result {
+	s.checkpointRounds(cmd.GetRounds())
 	for _, c := range cmd.GetLeases() {
 		id := IDFromBytes(c.Lease)
 		if l := s.liveLease(id); l != nil && l.ttlStarted && s.OwnsHash(id.HomeHash()) { // R1

@@ -59,6 +59,7 @@ func (t TransactionID) Compare(o TransactionID) int {
 type transaction struct {
 	pendingAcquire
 	number uint64
+	round  Round // zero after the commit
 	// tokens are those of the requested locks after the commit, and nil before.
 	tokens         []uint64
 	decisionNumber uint64   // number of the commit
@@ -161,9 +162,13 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	}
 	l := s.leaseForAcquire(a)
 	t := &transaction{pendingAcquire: s.newPendingAcquire(a, l)}
+	isBlocked := slices.ContainsFunc(t.requestedLocks, s.isLocallyBlocked)
+	if isBlocked {
+		s.setRound(t, Round{Kind: leasepb.RoundKind_ROUND_WALK})
+	}
 	s.addPendingTransaction(l, t)
 	s.startTimer(t.waitTimer(&t.attempts[0]))
-	if !slices.ContainsFunc(t.requestedLocks, func(w requestedLock) bool { return s.isLocallyBlocked(w) }) {
+	if !isBlocked {
 		for _, w := range t.requestedLocks {
 			if s.ownsNamespace(w.lock.namespace) {
 				s.createIntent(l, w, t.id(), &t.pendingAcquire)
@@ -243,6 +248,7 @@ type Transaction struct {
 	// MayWaitForLocks reports whether the transaction may wait for locks that others
 	// hold.
 	MayWaitForLocks bool
+	Round           Round
 	// Locks are in the order of the request, and IsLocal reports which of them are active
 	// in this group. Tokens are those of all locks after the commit. Before, they are
 	// those of the intents in this group, and 0 for all other locks.
@@ -274,6 +280,7 @@ func (s *State) Transaction(id TransactionID) *Transaction {
 	if t.isPending() {
 		v.Tokens = make([]uint64, len(t.requestedLocks))
 		v.OneShot, v.NamesOwner = s.leaseRecord(t.lease).isOneShot, t.namesOwner
+		v.Round = t.round
 	}
 	for i, w := range t.requestedLocks {
 		v.Locks = append(v.Locks, &leasepb.LockRequest{

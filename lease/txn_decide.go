@@ -39,7 +39,11 @@ func (cmd decide) apply(s *State) *leasepb.Result {
 	case leasepb.Verdict_VERDICT_COMMIT:
 		return s.commitTransaction(l, t, cmd.Locks)
 	case leasepb.Verdict_VERDICT_RESTART:
-		return s.restartTransaction(l, t, t.attempts)
+		next := roundOf(cmd.NextRound)
+		if !t.allowsRound(next) {
+			return refuseWith(leasepb.Code_INVALID, "the round does not fit the transaction")
+		}
+		return s.restartWithRound(l, t, t.attempts, next)
 	}
 	answer := AttemptResult{refusalCode: cmd.Code, detail: cmd.Detail, blockingLocks: convertAll(cmd.BlockedBy, lockNameOf)}
 	if cmd.Detail == ReleasedDetail {
@@ -56,9 +60,14 @@ func (cmd decide) apply(s *State) *leasepb.Result {
 // restartTransaction ends a round of a transaction, and continues it under a new number
 // for some of its attempts.
 func (s *State) restartTransaction(l *lease, t *transaction, of trackedAttempts) *leasepb.Result {
+	return s.restartWithRound(l, t, of, t.defaultNextRound())
+}
+
+func (s *State) restartWithRound(l *lease, t *transaction, of trackedAttempts, next Round) *leasepb.Result {
 	s.undoLocalPrepare(l, t)
 	again := *t
 	again.attempts = of
+	s.setRound(&again, next)
 	again.requestedLocks = slices.Clone(t.requestedLocks)
 	for i := range again.requestedLocks {
 		if w := &again.requestedLocks[i]; w.resizes { // a later resize of another request counts from now on
@@ -118,6 +127,7 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	}
 	done := *t
 	done.attempts, done.tokens, done.recipients = nil, tokens, s.rememberedRecipients(t.attempts)
+	done.round = Round{}
 	done.decisionNumber = s.nextNumber()
 	granted := make([]*lockEntry, len(t.requestedLocks))
 	for i, w := range t.requestedLocks {

@@ -29,6 +29,7 @@ func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	l.timers.leaseTimers.queueForHandOver(now, limit)
 	l.timers.lockDelayTimers.queueForHandOver(now, limit)
 	l.timers.promiseTimers.expireAll(now)
+	l.coordinator.checkpointAllRounds()
 	if c.areCheckpointsApplied() {
 		return queryReply{message: &shardpb.SystemApplied{}}
 	}

@@ -103,16 +103,7 @@ func (l *shardLeader) runDueTasks() {
 			x.action()
 		}
 	}
-	if l.coordinator.attemptWakeAt != 0 && l.coordinator.attemptWakeAt <= l.now {
-		l.coordinator.attemptWakeAt = 0
-		for _, n := range sortedTransactions(l.coordinator.transactionAttempts) {
-			d := l.coordinator.transactionAttempts[n]
-			if d.wakeAt != 0 && d.wakeAt <= l.now {
-				d.handleWakeup()
-			}
-			l.coordinator.attemptWakeAt = consensus.EarlierTime(l.coordinator.attemptWakeAt, d.wakeAt)
-		}
-	}
+	l.coordinator.wakeAttempts()
 }
 
 // reportUnusedNamespaces tells home groups in which namespaces their leases have no locks

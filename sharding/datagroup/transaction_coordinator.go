@@ -15,7 +15,7 @@ import (
 
 // The coordinator's side of two-phase commit. The leader of a lease's home group
 // coordinates the transactions of that lease. Its state lasts for one leadership: the next
-// leader restarts pending transactions and finishes decided ones.
+// leader resumes pending transactions (transaction_resume.go) and finishes decided ones.
 //
 // A transaction that may wait for locks does so in rounds. Each round has its own number.
 // So the intents of an earlier round belong to a transaction without a record, and are
@@ -30,17 +30,24 @@ import (
 //
 // Transactions cannot deadlock. A walk waits only in a namespace that is greater than all
 // those in which it has intents, so a cycle of waiting walks is impossible. Within a
-// namespace, all locks of a transaction are reserved together, in the order of arrival. The
-// longer a transaction has lasted, the longer its walks may wait. docs/design/transactions.md
-// describes the limits.
+// namespace, all locks of a transaction are reserved together, in the order of arrival.
+//
+// Transactions do not starve either. The patience of a walk is the age of the request when the walk
+// begins, so each failed walk at least doubles it, until it outlasts the queues. Time that the walk
+// itself spends in queues raises the patience only up to freshWalkPatience. Otherwise each walk in a
+// queue would reserve the lock for as long as all before it together, and a client behind twenty of them
+// would wait for a day.
 const (
 	// minWalkPatience is the minimum time for which a walk with intents may wait in a namespace.
 	minWalkPatience = 100 * time.Millisecond
-	// maxWalkPatience is the maximum time for which a walk with intents may wait, in all
-	// namespaces together.
-	maxWalkPatience = time.Second
-	// queuedPrepareWait is the wait of a Prepare that queues. The coordinator ends it earlier.
+	// freshWalkPatience is the time for which a walk with intents may wait, in all namespaces
+	// together, unless the request was older than that when the walk began.
+	freshWalkPatience = time.Second
+	// queuedPrepareWait is the wait of a Prepare that queues. It only has an effect in groups before
+	// format 6. In all others, the Prepare stays queued until its round ends.
 	queuedPrepareWait = time.Hour
+	// queuedPrepareTimeout is the time limit of such a Prepare, longer than any wait.
+	queuedPrepareTimeout = 2 * 365 * 24 * time.Hour
 	// participantTimeout is the time limit of all other requests to participants.
 	participantTimeout = 3 * time.Second
 	// blockedThreshold is the time after which a queued participant counts as blocked by
@@ -84,22 +91,24 @@ func newCoordinator() coordinator {
 	}
 }
 
-// lockingRound is the way in which a transaction asks for its locks.
-type lockingRound uint8
-
+// The ways in which a transaction asks for its locks.
 const (
-	roundAtOnce lockingRound = iota
-	roundWalk
-	roundPivot
+	roundAtOnce = leasepb.RoundKind_ROUND_AT_ONCE
+	roundWalk   = leasepb.RoundKind_ROUND_WALK
+	roundPivot  = leasepb.RoundKind_ROUND_PIVOT
 )
 
 // roundPlan is the part of a transaction's state that its next round needs.
 type roundPlan struct {
-	round            lockingRound
-	pivotNamespace   string // in which a pivot queues
-	transactionBegan time.Duration
+	round            leasepb.RoundKind
+	pivotNamespace   string              // in which a pivot queues
+	patience         time.Duration       // for how long a walk may wait with intents
+	transactionBegan time.Duration       // when this coordinator took over the request
+	inheritedAge     time.Duration       // of the request at that time
 	heldByOthers     bool                // another lease held a wanted lock, or was ahead in its queue
 	blockingLocks    []*leasepb.LockView // as of the last refusal
+	// mayHaveUnknownIntents is set for a round of an earlier coordinator, until its first Prepare is sent.
+	mayHaveUnknownIntents bool
 }
 
 // transactionAttempt is one round of a pending transaction.
@@ -110,6 +119,8 @@ type transactionAttempt struct {
 	participants      []*participantNamespace // by namespace
 	queuedSince       time.Duration
 	queuedParticipant *participantNamespace // in which a walk or a pivot queues
+	probedParticipant *participantNamespace // see probeNamespace
+	checkpointedAt    time.Duration         // when the log last got the times of the round
 	wakeAt            time.Duration
 	restartPlan       *roundPlan // for a restart that is proposed
 	deciding          bool
@@ -118,6 +129,7 @@ type transactionAttempt struct {
 	decidedAt       time.Duration   // when it was proposed
 
 	reservedAt time.Duration // when a walk began to wait with intents; 0: it does not
+	backOffAt  time.Duration // when it gives them up, unless queuedParticipant votes; 0: it has none
 }
 
 // participantNamespace is a participant of a transaction.
@@ -134,7 +146,7 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 	if t == nil || t.Committed {
 		return
 	}
-	d := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t}
+	d := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t, checkpointedAt: c.leader.now}
 	for i, r := range t.Locks {
 		at := slices.IndexFunc(d.participants, func(p *participantNamespace) bool { return p.namespace == r.Namespace })
 		if at < 0 {
@@ -183,7 +195,7 @@ func (d *transactionAttempt) advanceRound(now time.Duration) {
 			return
 		}
 	}
-	d.queuedParticipant, d.wakeAt = nil, 0
+	d.queuedParticipant, d.wakeAt, d.mayHaveUnknownIntents = nil, 0, false
 	for _, p := range d.participants {
 		if !p.hasVoted() && p.openPrepare == nil {
 			d.sendPrepare(p, 0, false)
@@ -217,24 +229,37 @@ func (d *transactionAttempt) queueInNamespace(now time.Duration, p *participantN
 	if d.queuedParticipant == p {
 		return
 	}
-	d.queuedParticipant, d.queuedSince, d.wakeAt = p, now, 0
-	if d.round == roundWalk && slices.ContainsFunc(d.participants, (*participantNamespace).hasVoted) {
+	waitsWithIntents := d.round == roundWalk && slices.ContainsFunc(d.participants, (*participantNamespace).hasVoted)
+	mustProbe := d.mayHaveUnknownIntents && !waitsWithIntents
+	d.mayHaveUnknownIntents = false
+	if mustProbe {
+		d.probeNamespace(p)
+		return
+	}
+	d.queuedParticipant, d.queuedSince, d.backOffAt = p, now, 0
+	if waitsWithIntents {
 		if d.reservedAt == 0 {
 			d.reservedAt = now
 		}
-		longest := d.leader.shard.requests.ScaleTimeout(maxWalkPatience)
-		d.scheduleWakeup(min(d.reservedAt+longest, now+max(minWalkPatience, now-d.transactionBegan)))
+		inAll := max(d.patience, d.leader.shard.requests.ScaleTimeout(freshWalkPatience))
+		d.backOffAt = min(d.reservedAt+inAll, now+max(minWalkPatience, d.age(now)))
 	}
+	d.sendQueuedPrepare()
+}
+
+// sendQueuedPrepare sends the Prepare for queuedParticipant, or repeats it.
+func (d *transactionAttempt) sendQueuedPrepare() {
+	d.scheduleWakeup(d.backOffAt)
 	var queueWait time.Duration
 	if d.mayWaitForLocks() {
 		queueWait = queuedPrepareWait
 	}
-	d.sendPrepare(p, queueWait, true)
+	d.sendPrepare(d.queuedParticipant, queueWait, true)
 }
 
 // sendPrepare sends a Prepare to a participant. It may wait in the queue for queueWait, and
-// with waitForIntents also for the outcome of other transactions. Without an answer within
-// participantTimeout after that, the participant counts as unreachable.
+// with waitForIntents also for the outcome of other transactions. If it does not queue and gets no
+// response within participantTimeout, the participant counts as unreachable.
 func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time.Duration, waitForIntents bool) {
 	l := d.leader
 	cmd := &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_Prepare{Prepare: &leasepb.Prepare{
@@ -249,8 +274,11 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 		cmd.Format = lease.UpdateFormat // the participant may not have applied an entry of this format yet
 	}
 	l.shard.requests.AddQuotas(cmd)
-	began := l.now
-	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, queueWait+participantTimeout, func(now time.Duration, answer *leasepb.Result, _ error) {
+	began, timeout := l.now, participantTimeout
+	if queueWait > 0 {
+		timeout = queuedPrepareTimeout
+	}
+	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, func(now time.Duration, answer *leasepb.Result, _ error) {
 		p.openPrepare = nil
 		l.observePhase(phasePrepare, now-began)
 		if l.coordinator.transactionAttempts[d.transaction.ID] == d && !d.deciding {
@@ -262,7 +290,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 // handleVote handles a participant's answer, or nil if it did not reply in time.
 func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespace, r *leasepb.Result) {
 	if r == nil {
-		d.retryOrAbort(now)
+		d.retryPrepare(now, p)
 		return
 	}
 	switch r.Code {
@@ -279,18 +307,19 @@ func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespa
 			d.retryOrAbort(now)
 			return
 		}
+		d.probedParticipant = nil
 		if d.queuedParticipant == p {
 			d.queuedParticipant = nil
 		}
 		d.advanceRound(now)
 	case leasepb.Code_LOCK_HELD:
 		d.heldByOthers, d.blockingLocks = true, r.BlockingLocks
-		d.handleRefusal(now, d.mayWaitForLocks())
+		d.handleRefusal(now, p, d.mayWaitForLocks())
 	case leasepb.Code_RESERVED:
 		if len(r.BlockingLocks) > 0 {
 			d.blockingLocks = r.BlockingLocks
 		}
-		d.handleRefusal(now, d.mayWaitForLocks() || d.round != roundWalk)
+		d.handleRefusal(now, p, d.mayWaitForLocks() || d.round != roundWalk)
 	case leasepb.Code_LEASE_NOT_FOUND, leasepb.Code_DROPPED:
 		d.retryOrAbort(now)
 	default:
@@ -299,7 +328,7 @@ func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespa
 }
 
 // handleRefusal continues with an ordered round, or aborts the transaction.
-func (d *transactionAttempt) handleRefusal(now time.Duration, again bool) {
+func (d *transactionAttempt) handleRefusal(now time.Duration, p *participantNamespace, again bool) {
 	switch {
 	case !again:
 		var refs []*leasepb.LockRef
@@ -308,15 +337,27 @@ func (d *transactionAttempt) handleRefusal(now time.Duration, again bool) {
 		}
 		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, BlockedBy: refs, TryLocksOnly: true,
 			Detail: "others hold the lock or came first; try again later, or ask with a longer wait"}, nil)
-	case d.round == roundWalk: // the queue entry was cancelled
-		d.retryOrAbort(now)
+	case d.probedParticipant == p:
+		d.probedParticipant = nil
+		d.advanceRound(now)
+	case d.queuedParticipant == p && d.mayWaitForLocks(): // the Prepare was cancelled, or replaced by a late one
+		d.retryPrepare(now, p)
 	default:
 		d.proposeRestart(roundPlan{round: roundWalk})
 	}
 }
 
-// retryOrAbort handles a participant that did not answer. A transaction that may wait tries
-// again after a pause.
+// retryPrepare handles a Prepare that ended without a vote. One that queues is repeated in the same round, because a
+// new round would lose the place that it may still have in the queue.
+func (d *transactionAttempt) retryPrepare(now time.Duration, p *participantNamespace) {
+	if d.queuedParticipant != p || !d.mayWaitForLocks() {
+		d.retryOrAbort(now)
+		return
+	}
+	d.scheduleWakeup(consensus.EarlierTime(d.backOffAt, now+transactionRetryPause))
+}
+
+// retryOrAbort ends a round that cannot succeed. A transaction that may wait begins another after a pause.
 func (d *transactionAttempt) retryOrAbort(now time.Duration) {
 	if !d.mayWaitForLocks() {
 		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_UNAVAILABLE, TryLocksOnly: true, Detail: "a group does not answer; try again"}, nil)
@@ -326,17 +367,23 @@ func (d *transactionAttempt) retryOrAbort(now time.Duration) {
 	d.scheduleWakeup(now + transactionRetryPause)
 }
 
+// scheduleWakeup sets the time of handleWakeup, 0 for never. The coordinator also wakes for the next checkpoint.
 func (d *transactionAttempt) scheduleWakeup(at time.Duration) {
 	d.wakeAt = at
-	d.leader.coordinator.attemptWakeAt = consensus.EarlierTime(d.leader.coordinator.attemptWakeAt, at)
+	c := &d.leader.coordinator
+	c.attemptWakeAt = consensus.EarlierTime(c.attemptWakeAt, consensus.EarlierTime(at, d.checkpointDueAt()))
 }
 
-// handleWakeup restarts the transaction: its pause is over, or it has waited in a queue
+// handleWakeup continues the transaction: its pause is over, or it has waited in a queue
 // with intents for too long.
-func (d *transactionAttempt) handleWakeup() {
+func (d *transactionAttempt) handleWakeup(now time.Duration) {
 	d.wakeAt = 0
 	if d.queuedParticipant == nil {
 		d.proposeRestart(roundPlan{round: roundWalk})
+		return
+	}
+	if d.backOffAt == 0 || now < d.backOffAt {
+		d.sendQueuedPrepare()
 		return
 	}
 	d.heldByOthers = true
@@ -345,7 +392,13 @@ func (d *transactionAttempt) handleWakeup() {
 
 func (d *transactionAttempt) proposeRestart(p roundPlan) {
 	p.transactionBegan, p.heldByOthers, p.blockingLocks = d.transactionBegan, d.heldByOthers, d.blockingLocks
-	d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART}, &p)
+	age := d.age(d.leader.now)
+	p.inheritedAge, p.patience = d.inheritedAge, age
+	restart := &leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART}
+	if d.leader.shard.State.Format() >= lease.RoundFormat {
+		restart.NextRound = lease.Round{Kind: p.round, PivotNamespace: p.pivotNamespace, Age: age, Patience: age}.Message()
+	}
+	d.proposeDecision(restart, &p)
 }
 
 func (d *transactionAttempt) proposeCommit() {
@@ -593,11 +646,11 @@ func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome)
 	c.departEarly(cmd.GetRemoteLeasesEmpty())
 	c.endAttempts(o.DecidedTransactions)
 	for _, n := range o.TransactionsToCoordinate {
-		p := roundPlan{round: roundAtOnce, transactionBegan: c.leader.now}
 		if next != nil {
-			p = *next
+			c.startRound(n, *next)
+		} else if t := c.leader.shard.State.Transaction(n); t != nil {
+			c.startRound(n, c.planFromLog(t))
 		}
-		c.startRound(n, p)
 	}
 	for _, id := range o.EndedLeases {
 		c.terminateRemoteLeases(id)
@@ -617,9 +670,7 @@ func (c *coordinator) inOneNamespace(t *lease.Transaction) bool {
 
 // resumeTransactions continues the transactions and ended leases of an earlier leader, or
 // of the group that had them before a move. It selects them by the home hash. Decided
-// transactions are finished, and pending ones restarted. A transaction with locks in only
-// one namespace keeps its number and its place in the queue: it has no intents for which
-// others would wait.
+// transactions are finished, and pending ones resumed.
 func (c *coordinator) resumeTransactions(of func(hash uint64) bool) {
 	for n := range c.leader.shard.State.Transactions {
 		t := c.leader.shard.State.Transaction(n)
@@ -627,16 +678,8 @@ func (c *coordinator) resumeTransactions(of func(hash uint64) bool) {
 		case !of(t.ID.HomeHash) || c.transactionAttempts[n] != nil:
 		case t.Committed:
 			c.resolveRemoteIntents(t)
-		case t.MayWaitForLocks && c.inOneNamespace(t):
-			c.startRound(n, roundPlan{round: roundWalk, transactionBegan: c.leader.now})
 		default:
-			d := &transactionAttempt{roundPlan: roundPlan{transactionBegan: c.leader.now}, leader: c.leader, transaction: t}
-			c.transactionAttempts[n] = d
-			if t.MayWaitForLocks {
-				d.proposeRestart(roundPlan{round: roundWalk})
-			} else {
-				d.proposeRestart(roundPlan{round: roundAtOnce})
-			}
+			c.resumeRound(t)
 		}
 	}
 	for id := range c.leader.shard.State.EndedLeases {

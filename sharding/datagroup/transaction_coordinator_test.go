@@ -349,7 +349,7 @@ func TestOrderedRoundBeginsAtTheBlockingLock(t *testing.T) {
 }
 
 // R17: a walk with intents waits in a namespace for as long as the transaction had lasted
-// before, but for at least minWalkPatience and at most maxWalkPatience. Then it gives up
+// before, but for at least minWalkPatience. Then it gives up
 // its intents and queues in that namespace alone, without a time limit. After the vote
 // there, it asks all others at once.
 func TestR17OrderedRoundBacksOffAfterItsLimit(t *testing.T) {
@@ -371,7 +371,8 @@ func TestR17OrderedRoundBacksOffAfterItsLimit(t *testing.T) {
 	again := h.expect("abort m", "abort z", "queue a")[2]
 	h.votes(again, 9)
 	h.expect("queue m")
-	h.pass(maxWalkPatience - time.Millisecond) // less than the transaction has lasted
+	age := 10*time.Second + minWalkPatience
+	h.pass(age - time.Millisecond)
 	h.expect()
 	h.pass(time.Millisecond)
 	pivot = h.expect("abort a", "abort m", "queue m")[2]
@@ -383,12 +384,13 @@ func TestR17OrderedRoundBacksOffAfterItsLimit(t *testing.T) {
 	if got := tokensOf(h.expectDecision(leasepb.Verdict_VERDICT_COMMIT).Locks); !slices.Equal(got, []string{"a/x:11", "m/x:10", "z/x:12"}) {
 		t.Errorf("committed %v", got)
 	}
-	if acquired.code() != leasepb.Code_OK || acquired.result.WaitedMs != (10*time.Second+minWalkPatience+maxWalkPatience).Milliseconds() {
+	if acquired.code() != leasepb.Code_OK || acquired.result.WaitedMs != (2*age).Milliseconds() {
 		t.Errorf("got %+v", acquired)
 	}
 }
 
-// R17: a walk has intents for at most maxWalkPatience while it waits, in all namespaces together.
+// R17: the first walk has intents for at most freshWalkPatience while it waits, in all namespaces together, however
+// long it was queued before.
 func TestR17OrderedRoundKeepsIntentsForOneSecondInAll(t *testing.T) {
 	h := newHomeRig(t)
 	_, first := h.walking(time.Minute, "a/x", "m/x", "z/x")
@@ -398,7 +400,7 @@ func TestR17OrderedRoundKeepsIntentsForOneSecondInAll(t *testing.T) {
 	h.pass(600 * time.Millisecond)
 	h.votes(m, 8)
 	h.expect("queue z")
-	h.pass(maxWalkPatience - 600*time.Millisecond - time.Millisecond)
+	h.pass(freshWalkPatience - 600*time.Millisecond - time.Millisecond)
 	h.expect()
 	h.pass(time.Millisecond)
 	h.expect("abort a", "abort m", "abort z", "queue z")

@@ -46,7 +46,7 @@ func (l *shardLeader) inFlight(now time.Duration) *shardpb.InFlight {
 			m.Locks = append(m.Locks, &leasepb.LockRef{Namespace: r.Namespace, Lock: r.Lock})
 		}
 		if d := l.coordinator.transactionAttempts[n]; d != nil {
-			m.Round, m.AgeMs = d.round.String(), (now - d.transactionBegan).Milliseconds()
+			m.Round, m.AgeMs = roundNames[d.round], d.age(now).Milliseconds()
 			for _, p := range d.participants {
 				if !p.hasVoted() {
 					m.WaitingFor = append(m.WaitingFor, p.namespace)
@@ -69,5 +69,5 @@ func (l *shardLeader) inFlight(now time.Duration) *shardpb.InFlight {
 	return v
 }
 
-// String returns the name of the round in the REST API.
-func (r lockingRound) String() string { return [...]string{"at_once", "walk", "pivot"}[r] }
+// roundNames are the names of the rounds in the REST API.
+var roundNames = map[leasepb.RoundKind]string{roundAtOnce: "at_once", roundWalk: "walk", roundPivot: "pivot"}
