@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/api"
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
@@ -41,7 +42,11 @@ type command struct {
 	state        state
 	// isDirectInDoubt is set if the response to a direct acquire was lost.
 	isDirectInDoubt bool
-	// cancel is the command of the state cancelling, and cancelCause the error for an acquire that was never granted.
+	sentTo          consensus.GroupID // of the last send
+	ticket          uint64            // from the last NEEDS_REGISTRATION
+	// earlyRead was started with the first send. It is nil once it is used, or known to be of no use.
+	earlyRead *earlyRead
+	// cancel is the Cancel of the acquire, and cancelCause the error for an acquire that was never granted.
 	cancel      *leasepb.Command
 	cancelCause error
 	// unverifiedGrants are grants of a replayed result in other groups. Before the job answers, it
@@ -112,10 +117,21 @@ func (j *command) buildRequest(now time.Duration, t Target) Question {
 	case verifying:
 		namespaces := []string{j.unverifiedGrants[0].Namespace}
 		return Question{Query: &shardpb.RemoteLeaseQuery{Lease: j.result.Lease, Namespaces: namespaces}}
-	case cancelling:
+	case registering, registeringInDoubt:
+		return Question{Command: shardpb.MustMarshal(lease.RegisterCommand(j.cmd, j.ticket))}
+	case confirming, confirmingInDoubt:
+		if j.earlyRead != nil {
+			return Question{earlyRead: j.earlyRead}
+		}
+		return Question{Query: &shardpb.ConfirmLeaseQuery{Lease: j.acquire.Lease, Grants: j.result.Grants}}
+	case cancelling, undoing:
 		return Question{Command: shardpb.MustMarshal(j.cancel)}
 	}
 	j.prepareSend(now)
+	j.sentTo = t.Group
+	if j.attempt.SendCount == 1 && j.expectsRemoteLease(t.Group) {
+		j.earlyRead = j.requests.startEarlyRead(now, j.acquire)
+	}
 	if j.state == sendingDirect {
 		direct := proto.CloneOf(j.cmd)
 		direct.Request = nil
@@ -125,6 +141,12 @@ func (j *command) buildRequest(now time.Duration, t Target) Question {
 		j.cmd.Heard = j.requests.session.takeHeard(t.Group)
 	}
 	return Question{Command: shardpb.MustMarshal(j.cmd)}
+}
+
+// expectsRemoteLease reports whether the result of a send to a group will probably need a confirmation.
+func (j *command) expectsRemoteLease(to consensus.GroupID) bool {
+	return j.acquire.GetForLockGroup() && j.acquire.Withdrawal == nil &&
+		j.requests.Topology().Ring.GroupForHash(j.leaseHash()) != to
 }
 
 // prepareSend gives the command the rest of its wait. Each send that may create a lease has a new id
@@ -156,46 +178,46 @@ func (j *command) handleResponse(now time.Duration, s *leaderSearch, r response)
 	j.err = r.errorFor(a)
 	switch a {
 	case acknowledge:
-		if j.isNumbered() {
-			j.requests.session.addHeard(r.from.Group, &leasepb.HeardRequest{Id: j.attempt.Id, HomeHash: lease.KeyHomeHash(j.cmd)})
-		}
+		j.acknowledge()
 	case failOver:
 		s.patience = j.waitEnd
+	case register:
+		j.earlyRead = nil // Register can start the TTL of a one-shot lease
+		s.moveTo(j.leaseHash())
+	case sendRegistered:
+		s.moveTo(lease.KeyHomeHash(j.cmd))
+	case sendHome:
+		j.acquire.ForLockGroup, j.acquire.Registration = false, nil
+		s.moveTo(j.leaseHash())
+	case confirmLease:
+		s.moveTo(j.leaseHash())
+		s.deadline = min(s.deadline, now+AnswerTimeout) // the lease must not occupy the locks for the rest of its wait
 	case verifyGrants:
 		s.moveTo(lease.HashNamespace(j.unverifiedGrants[0].Namespace))
+	case takeBack:
+		if !j.beginCancel(now, s, r) {
+			j.state = finished
+		}
 	case cancelAcquire:
-		j.beginCancel(now, s, r)
+		if !j.beginCancel(now, s, r) {
+			j.state, j.err = finished, api.ErrOutcomeUnknown
+		}
+	case detach:
+		j.cancelInBackground(now)
 	}
 	return j.state == finished
 }
 
-// beginCancel prepares the Cancel of a numbered acquire. Any other command ends with an unknown outcome: a client with
-// a key can retry, and nothing else can be undone.
-func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) {
-	if j.acquire == nil || !j.isNumbered() {
-		j.state, j.err = finished, api.ErrOutcomeUnknown
-		return
+// acknowledge lets the group forget the outcome of a numbered command.
+func (j *command) acknowledge() {
+	if j.isNumbered() {
+		heard := &leasepb.HeardRequest{Id: j.attempt.Id, HomeHash: lease.KeyHomeHash(j.cmd)}
+		j.requests.session.addHeard(j.sentTo, heard)
 	}
-	first := j.acquire.Locks[0]
-	cancel := &leasepb.Cancel{
-		Lease: j.acquire.Lease, Lock: &leasepb.LockRef{Namespace: first.Namespace, Lock: first.Lock},
-		Attempt: j.attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE, WasDirect: j.isDirectInDoubt,
-	}
-	for _, l := range j.acquire.Locks[1:] {
-		if l.Namespace == first.Namespace {
-			cancel.OtherLocks = append(cancel.OtherLocks, l.Lock)
-		}
-	}
-	j.cancel = &leasepb.Command{
-		AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Request: j.attempt, Op: &leasepb.Command_Cancel{Cancel: cancel},
-	}
-	j.cancelCause = cmp.Or(r.err, api.ErrOutcomeUnknown)
-	within := settleWithin
-	if r.hasClientLeft {
-		within = GoneWithin
-	}
-	s.beginFinalStep(lease.KeyHomeHash(j.cmd), now+within)
 }
+
+// leaseHash returns the hash of the home namespace of an acquire's lease.
+func (j *command) leaseHash() uint64 { return lease.IDFromBytes(j.acquire.Lease).HomeHash() }
 
 // canBeDirect tells whether the first send of an acquire is an AcquireQuery: the locks are in one
 // namespace, in another group than the home of the lease.
@@ -227,7 +249,7 @@ func homeOf(ring *ring.Ring, cmd *leasepb.Command) (hash uint64, several bool) {
 	case *leasepb.Command_CreateLease:
 		return lease.HashNamespace(op.CreateLease.Namespace), false
 	case *leasepb.Command_Acquire:
-		if op.Acquire.OneShot != nil {
+		if op.Acquire.OneShot != nil || op.Acquire.ForLockGroup {
 			return lease.HashNamespace(op.Acquire.Locks[0].Namespace), false
 		}
 		return lease.IDFromBytes(op.Acquire.Lease).HomeHash(), false

@@ -17,19 +17,24 @@ var errParted = &api.UnavailableError{
 
 // classify refines the kind of a response by its content and by the time, and keeps what the command needs of it.
 func (j *command) classify(now time.Duration, r response) response {
-	switch {
-	case j.state == verifying && r.kind == result:
-		return j.classifyHeldLocks(r)
-	case j.state == cancelling && r.kind == result:
-		return j.classifyCancel(now, r)
-	case j.state == verifying || j.state == cancelling:
-		return r
-	case r.kind == result:
-		return j.classifyResult(now, r)
-	case r.kind == unblocked:
+	isCommand := j.state == sending || j.state == inDoubt || j.state == sendingDirect || j.state == directInDoubt
+	if isCommand && r.kind == unblocked {
 		return j.classifyUnblocked(now, r)
 	}
-	return r
+	if r.kind != result {
+		return r
+	}
+	switch j.state {
+	case registering, registeringInDoubt:
+		return j.classifyRegistration(r)
+	case confirming, confirmingInDoubt:
+		return j.classifyConfirmation(r)
+	case verifying:
+		return j.classifyHeldLocks(r)
+	case cancelling, undoing:
+		return j.classifyCancel(now, r)
+	}
+	return j.classifyResult(now, r)
 }
 
 // classifyResult classifies the result of the command itself.
@@ -40,6 +45,9 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 		return r.as(unexpected, ErrUnexpectedAnswer)
 	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
 		return r.as(needsTransaction, nil)
+	case applied.Code == leasepb.Code_NEEDS_REGISTRATION:
+		j.ticket = applied.Ticket
+		return r.as(needsRegistration, nil)
 	case applied.Code == leasepb.Code_SPANS_GROUPS:
 		return r.as(spansGroups, errParted)
 	case applied.Code == leasepb.Code_RESERVED && WaitsForTransaction(j.cmd):
@@ -49,13 +57,19 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 			return j.classifyUnblocked(now, r)
 		}
 		applied = &leasepb.Result{
-			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks,
+			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks, IsLeaseRemote: j.acquire.GetForLockGroup(),
 			Detail: "a request for several locks has reserved it; try again later, or ask with a longer wait",
 		}
 	}
 	j.result = applied
 	if j.mayHideAnEffect(applied) {
 		return r.as(ambiguous, nil)
+	}
+	if applied.IsLeaseRemote && applied.Code != leasepb.Code_WITHDRAWN { // a withdrawal does not depend on the lease
+		if j.earlyRead != nil && !j.earlyRead.canConfirm(now, j.requests.ScaleTimeout(maxEarlyReadAge), applied) {
+			j.earlyRead = nil
+		}
+		return r.as(unconfirmed, nil)
 	}
 	if applied.Replayed {
 		// A namespace that has moved to the home group is queried once more than necessary.
@@ -65,6 +79,41 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 	}
 	if len(j.unverifiedGrants) > 0 {
 		return r.as(replayed, nil)
+	}
+	return r
+}
+
+// classifyRegistration classifies the result of Register. A refusal is the result of the acquire.
+func (j *command) classifyRegistration(r response) response {
+	applied, ok := r.message.(*leasepb.Result)
+	switch {
+	case !ok:
+		return r.as(unexpected, ErrUnexpectedAnswer)
+	case applied.Code == leasepb.Code_OK:
+		j.acquire.Registration = applied.Registration
+		return r.as(registered, nil)
+	case applied.Code == leasepb.Code_NEEDS_TRANSACTION:
+		return r.as(needsTransaction, nil)
+	}
+	j.result = applied
+	return r
+}
+
+// classifyConfirmation completes the result of the acquire with what the home knows about the lease.
+func (j *command) classifyConfirmation(r response) response {
+	home, ok := r.message.(*leasepb.Result)
+	wasEarly := j.earlyRead != nil
+	j.earlyRead = nil
+	switch {
+	case wasEarly && (!ok || home.HasLostLock):
+		return r.as(unconfirmed, nil)
+	case !ok:
+		return r.as(unexpected, ErrUnexpectedAnswer)
+	}
+	wasGranted := j.result.Code == leasepb.Code_OK
+	j.result = lease.ConfirmedResult(j.result, home)
+	if wasGranted && j.result.Code != leasepb.Code_OK {
+		return r.as(leaseEnded, nil)
 	}
 	return r
 }

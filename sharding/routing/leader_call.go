@@ -97,6 +97,9 @@ func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *Leader
 	c.Replica, c.group = g, e.Group()
 	q := e.Question(now)
 	switch t := e.target; {
+	case q.earlyRead != nil:
+		c.Replica = nil
+		q.earlyRead.then(c.Answered)
 	case !t.Local:
 		raw, err := q.Encode(c.group, t.Term)
 		if err != nil {
@@ -145,6 +148,8 @@ type PeerCaller interface {
 type Question struct {
 	Command []byte
 	Query   proto.Message
+	// earlyRead, if set, is the query. It has been sent already.
+	earlyRead *earlyRead
 }
 
 // Encode returns the message with the question for the replica of another node.

@@ -21,6 +21,12 @@ const (
 	ambiguous
 	// replayed: a remembered result, with grants that another group may have released since.
 	replayed
+	// unconfirmed: a result for a remote lease, which its home has not confirmed yet.
+	unconfirmed
+	// leaseEnded: the home does not confirm a grant, because the lease has ended.
+	leaseEnded
+	// registered: the home has listed the namespace.
+	registered
 	// rejected: a query has failed for a reason that a retry would not change.
 	rejected
 
@@ -40,7 +46,9 @@ const (
 	unblocked
 	// blocked: transactions have blocked the request for too long.
 	blocked
-	// needsTransaction: the group of the locks cannot grant them alone.
+	// needsRegistration: the group of the locks does not know the lease.
+	needsRegistration
+	// needsTransaction: only the home of the lease can decide the acquire.
 	needsTransaction
 
 	// After the following kinds, this send may have had an effect.
@@ -123,7 +131,7 @@ func (r response) errorFor(a action) error {
 	switch a {
 	case fail:
 		return r.err
-	case failUnknown:
+	case failUnknown, detach:
 		return api.ErrOutcomeUnknown
 	}
 	return nil

@@ -25,10 +25,21 @@ const (
 	sendingDirect
 	// directInDoubt: the retry of a direct acquire whose response was lost.
 	directInDoubt
+	// registering: the Register that the group of the locks has demanded, at the home of the lease (R29). It may be
+	// applied twice, and grants nothing.
+	registering
+	// registeringInDoubt: the same for an acquire that is in doubt.
+	registeringInDoubt
+	// confirming: the read at the home of a remote lease, without which the result of an acquire does not count (R29).
+	confirming
+	// confirmingInDoubt: the same for an acquire that is in doubt.
+	confirmingInDoubt
 	// verifying: a query whether another group still has the grants that the home group has replayed.
 	verifying
 	// cancelling: the Cancel of an acquire that may be queued or granted.
 	cancelling
+	// undoing: such a Cancel when the client's response is settled already.
+	undoing
 	// reading: a query without an effect.
 	reading
 	// updating: a change that may be applied twice, namely a keepalive, a TTL change or a command of the system group.
@@ -59,6 +70,16 @@ const (
 	failOver
 	// followMove retries until the deadline, because a move takes longer than an election.
 	followMove
+	// register sends Register to the home of the lease.
+	register
+	// sendRegistered sends the acquire to the group of its locks again, with the registration.
+	sendRegistered
+	// sendHome sends the acquire to the home of the lease, which has its key or its transaction from before format 6.
+	sendHome
+	// confirmLease reads the lease at its home.
+	confirmLease
+	// takeBack cancels a grant whose lease has ended. A client with a key gets its refusal immediately.
+	takeBack
 	// verifyGrants continues with the next group whose grants are not verified.
 	verifyGrants
 	// readNow replaces a blocking query with one that returns immediately.
@@ -75,6 +96,8 @@ const (
 	fail
 	// failUnknown returns api.ErrOutcomeUnknown.
 	failUnknown
+	// detach is failUnknown, but the Cancel of a one-shot acquire continues in the background.
+	detach
 )
 
 type (
@@ -93,17 +116,45 @@ var retryTable = []struct {
 	{in{sending}, on{result, ambiguous}, acknowledge, finished},
 	{in{sending}, on{overloaded, blocked, spansGroups, abandoned}, fail, finished},
 	{in{sending, inDoubt}, on{replayed}, verifyGrants, verifying},
-	{in{sending, inDoubt}, on{unblocked, needsTransaction}, resend, unchanged},
+	{in{sending, inDoubt}, on{unblocked}, resend, unchanged},
 	{in{sending, inDoubt}, on{notApplied, unsupported}, findLeader, unchanged},
 	{in{sending, inDoubt}, on{wrongGroup}, followMove, unchanged},
 	{in{sending, inDoubt}, on{movedInQueue}, followMove, inDoubt},
 	{in{sending, inDoubt}, on{lost, rejected}, failOver, inDoubt},
 	{in{sending, inDoubt}, on{interrupted}, cancelAcquire, cancelling},
-	{in{sending, inDoubt}, on{unexpected, waitOver}, failUnknown, finished},
+	{in{sending, inDoubt}, on{unexpected}, failUnknown, finished},
 	{in{inDoubt}, on{result}, complete, finished},
 	{in{inDoubt}, on{overloaded}, findLeader, unchanged},
 	{in{inDoubt}, on{blocked, spansGroups}, failUnknown, finished},
 	{in{inDoubt}, on{ambiguous, abandoned}, cancelAcquire, cancelling},
+
+	// An acquire under a remote lease is registered once for each namespace, and confirmed each time (R29).
+	{in{sending}, on{needsRegistration}, register, registering},
+	{in{inDoubt}, on{needsRegistration}, register, registeringInDoubt},
+	{in{sending, registering}, on{needsTransaction}, sendHome, sending},
+	{in{inDoubt, registeringInDoubt}, on{needsTransaction}, sendHome, inDoubt},
+	{in{sending}, on{unconfirmed}, confirmLease, confirming},
+	{in{inDoubt}, on{unconfirmed}, confirmLease, confirmingInDoubt},
+
+	{in{registering}, on{registered}, sendRegistered, sending},
+	{in{registering}, on{overloaded, abandoned, interrupted}, fail, finished},
+	{in{registeringInDoubt}, on{registered}, sendRegistered, inDoubt},
+	{in{registeringInDoubt}, on{overloaded}, findLeader, unchanged},
+	{in{registeringInDoubt}, on{abandoned, interrupted}, cancelAcquire, cancelling},
+	{in{registering, registeringInDoubt}, on{result}, complete, finished},
+	{in{registering, registeringInDoubt}, on{wrongGroup}, followMove, unchanged},
+	{in{registering, registeringInDoubt}, on{notApplied, unsupported, unblocked, blocked}, findLeader, unchanged},
+	{in{registering, registeringInDoubt}, on{lost, movedInQueue, rejected, unexpected}, failOver, unchanged},
+
+	// The group must remember the outcome until the read has succeeded, because the Cancel needs it.
+	{in{confirming}, on{result}, acknowledge, finished},
+	{in{confirmingInDoubt}, on{result}, complete, finished},
+	{in{confirming, confirmingInDoubt}, on{leaseEnded}, takeBack, undoing},
+	{in{confirming, confirmingInDoubt}, on{unconfirmed}, resend, unchanged},
+	{in{confirming, confirmingInDoubt}, on{wrongGroup}, followMove, unchanged},
+	{in{confirming, confirmingInDoubt}, on{notApplied, unsupported, overloaded, unblocked}, findLeader, unchanged},
+	{in{confirming, confirmingInDoubt}, on{blocked, lost, movedInQueue, rejected, unexpected}, findLeader, unchanged},
+	{in{confirming, confirmingInDoubt}, on{abandoned, interrupted}, cancelAcquire, cancelling},
 
 	// A direct acquire.
 	{in{sendingDirect}, on{result, ambiguous}, complete, finished},
@@ -115,7 +166,7 @@ var retryTable = []struct {
 	{in{sendingDirect, directInDoubt}, on{movedInQueue}, followMove, directInDoubt},
 	{in{sendingDirect, directInDoubt}, on{lost, rejected}, failOver, directInDoubt},
 	{in{sendingDirect, directInDoubt}, on{interrupted}, cancelAcquire, cancelling},
-	{in{sendingDirect, directInDoubt}, on{unexpected, waitOver}, failUnknown, finished},
+	{in{sendingDirect, directInDoubt}, on{unexpected}, failUnknown, finished},
 	{in{directInDoubt}, on{result}, complete, finished},
 	{in{directInDoubt}, on{unblocked, needsTransaction}, resend, unchanged},
 	{in{directInDoubt}, on{notApplied, unsupported, overloaded}, findLeader, unchanged},
@@ -130,15 +181,16 @@ var retryTable = []struct {
 	{in{verifying}, on{notApplied, unsupported, overloaded, unblocked, blocked}, findLeader, unchanged},
 	{in{verifying}, on{lost, movedInQueue, rejected, unexpected}, findLeader, unchanged},
 	{in{verifying}, on{ambiguous, abandoned, interrupted}, cancelAcquire, cancelling},
-	{in{verifying}, on{needsTransaction, spansGroups, waitOver}, failUnknown, finished},
 
 	// The acquire was not done only if the result of its Cancel says that it was never granted.
 	{in{cancelling}, on{result}, fail, finished},
-	{in{cancelling}, on{ambiguous, unexpected, abandoned, interrupted}, failUnknown, finished},
-	{in{cancelling}, on{unblocked}, resend, unchanged},
-	{in{cancelling}, on{wrongGroup}, followMove, unchanged},
-	{in{cancelling}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
-	{in{cancelling}, on{lost, movedInQueue, rejected}, findLeader, unchanged},
+	{in{cancelling}, on{ambiguous, unexpected}, failUnknown, finished},
+	{in{cancelling}, on{abandoned, interrupted}, detach, finished},
+	{in{undoing}, on{result, ambiguous, unexpected, abandoned, interrupted}, complete, finished},
+	{in{cancelling, undoing}, on{unblocked}, resend, unchanged},
+	{in{cancelling, undoing}, on{wrongGroup}, followMove, unchanged},
+	{in{cancelling, undoing}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
+	{in{cancelling, undoing}, on{lost, movedInQueue, rejected}, findLeader, unchanged},
 
 	// Queries, and changes that may be applied twice.
 	{in{reading, updating, updateInDoubt}, on{result}, complete, finished},
@@ -149,7 +201,7 @@ var retryTable = []struct {
 	{in{reading}, on{overloaded, unexpected, abandoned, interrupted}, fail, finished},
 	{in{reading}, on{waitOver}, readNow, unchanged},
 	{in{updating, updateInDoubt}, on{lost, movedInQueue, unexpected}, findLeader, updateInDoubt},
-	{in{updating, updateInDoubt}, on{interrupted, waitOver}, failUnknown, finished},
+	{in{updating, updateInDoubt}, on{interrupted}, failUnknown, finished},
 	{in{updating}, on{overloaded, abandoned}, fail, finished},
 	{in{updateInDoubt}, on{overloaded, abandoned}, failUnknown, finished},
 
@@ -163,11 +215,27 @@ var retryTable = []struct {
 	{in{deliveringOnce}, on{lost, movedInQueue, rejected}, failUnknown, finished},
 
 	// No job classifies a response like this in these states.
-	{in{cancelling, delivering, deliveringOnce}, on{waitOver}, failUnknown, finished},
-	{in{cancelling}, on{replayed, needsTransaction, spansGroups}, failUnknown, finished},
+	{in{sending, inDoubt}, on{registered, leaseEnded, waitOver}, failUnknown, finished},
+	{
+		in{sendingDirect, directInDoubt},
+		on{needsRegistration, registered, unconfirmed, leaseEnded, waitOver}, failUnknown, finished,
+	},
+	{
+		in{registering, registeringInDoubt},
+		on{ambiguous, replayed, unconfirmed, leaseEnded, spansGroups, needsRegistration, waitOver}, failUnknown, finished,
+	},
+	{
+		in{confirming, confirmingInDoubt, verifying, cancelling, undoing},
+		on{registered, spansGroups, needsRegistration, needsTransaction, waitOver}, failUnknown, finished,
+	},
+	{in{confirming, confirmingInDoubt}, on{ambiguous, replayed}, failUnknown, finished},
+	{in{verifying}, on{unconfirmed, leaseEnded}, failUnknown, finished},
+	{in{cancelling, undoing}, on{replayed, unconfirmed, leaseEnded}, failUnknown, finished},
+	{in{updating, updateInDoubt, delivering, deliveringOnce}, on{waitOver}, failUnknown, finished},
 	{
 		in{reading, updating, updateInDoubt, delivering, deliveringOnce},
-		on{ambiguous, replayed, needsTransaction, spansGroups}, failUnknown, finished,
+		on{ambiguous, replayed, unconfirmed, leaseEnded, registered, spansGroups, needsRegistration, needsTransaction},
+		failUnknown, finished,
 	},
 }
 

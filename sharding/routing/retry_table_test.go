@@ -15,6 +15,8 @@ import (
 
 var stateNames = [finished]string{
 	sending: "sending", inDoubt: "inDoubt", sendingDirect: "sendingDirect", directInDoubt: "directInDoubt",
+	registering: "registering", registeringInDoubt: "registeringInDoubt", confirming: "confirming",
+	confirmingInDoubt: "confirmingInDoubt", undoing: "undoing",
 	verifying: "verifying", cancelling: "cancelling", reading: "reading", updating: "updating",
 	updateInDoubt: "updateInDoubt", delivering: "delivering", deliveringOnce: "deliveringOnce",
 }
@@ -24,7 +26,8 @@ var kindNames = [responseKinds]string{
 	unsupported: "unsupported", overloaded: "overloaded", wrongGroup: "wrongGroup", spansGroups: "spansGroups",
 	unblocked: "unblocked", blocked: "blocked", needsTransaction: "needsTransaction", lost: "lost",
 	movedInQueue: "movedInQueue", unexpected: "unexpected", abandoned: "abandoned", interrupted: "interrupted",
-	waitOver: "waitOver",
+	waitOver: "waitOver", unconfirmed: "unconfirmed", leaseEnded: "leaseEnded", registered: "registered",
+	needsRegistration: "needsRegistration",
 }
 
 // forEachCombination calls f with each state and kind of response, whether or not the table has a row for them.
@@ -80,7 +83,8 @@ func TestEveryRowOfTheRetryTable(t *testing.T) {
 				t.Errorf("%s: a minute later, the search ends with %v", name, err)
 			}
 		}
-		if want := map[action]error{fail: ErrNoAnswer, failUnknown: api.ErrOutcomeUnknown}[a]; r.errorFor(a) != want {
+		want := map[action]error{fail: ErrNoAnswer, failUnknown: api.ErrOutcomeUnknown, detach: api.ErrOutcomeUnknown}[a]
+		if r.errorFor(a) != want {
 			t.Errorf("%s: the error is %v, want %v", name, r.errorFor(a), want)
 		}
 		if r.isAbandonment() && st != finished && a != cancelAcquire {
@@ -93,8 +97,9 @@ func TestEveryRowOfTheRetryTable(t *testing.T) {
 // forget the outcome. The test tracks the doubt itself, and does not rely on the meaning of the states.
 func TestR20NoPathFromALostResponseToNotDone(t *testing.T) {
 	type position struct {
-		state         state
-		mayHaveEffect bool
+		state     state
+		isLost    bool // a send may have had an effect, or may still arrive
+		isGranted bool // a send has certainly had an effect
 	}
 	seen := make(map[position]bool)
 	var visit func(at position, path string)
@@ -104,17 +109,23 @@ func TestR20NoPathFromALostResponseToNotDone(t *testing.T) {
 		}
 		seen[at] = true
 		for kind := range responseKinds {
-			row, path := transitions[at.state][kind], path+" "+kindNames[kind]
-			mayHaveEffect := at.mayHaveEffect || slices.Contains(on{lost, movedInQueue, unexpected, interrupted, replayed}, kind)
+			row, path, next := transitions[at.state][kind], path+" "+kindNames[kind], at
+			if !slices.Contains(in{registering, registeringInDoubt, confirming, confirmingInDoubt}, at.state) {
+				next.isLost = at.isLost || slices.Contains(on{lost, movedInQueue, unexpected, interrupted}, kind)
+				next.isGranted = at.isGranted || kind == replayed || kind == unconfirmed
+			}
 			// The group itself says that the acquire was never granted, or that the change is impossible.
 			isRefusal := at.state == cancelling && kind == result || kind == rejected || kind == unsupported
-			if mayHaveEffect && (row.action == fail && !isRefusal || row.action == acknowledge) {
-				t.Errorf("%s: action %d", path, row.action)
-			}
-			if mayHaveEffect && kind == ambiguous && row.action == complete {
+			switch {
+			case row.action == fail && (next.isLost || next.isGranted) && !isRefusal:
+				t.Errorf("%s: reported as not done", path)
+			case row.action == acknowledge && (next.isLost || kind == unconfirmed):
+				t.Errorf("%s: the group may forget the outcome", path)
+			case row.action == complete && next.isLost && kind == ambiguous && at.state != undoing:
 				t.Errorf("%s: the refusal is returned", path)
 			}
-			visit(position{row.next, mayHaveEffect}, path)
+			next.state = row.next
+			visit(next, path)
 		}
 	}
 	for _, first := range []state{sending, sendingDirect, updating} {
