@@ -39,6 +39,9 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 
 // scattered tells whether an acquire is a transaction where it waits.
 func scattered(ring *ring.Ring, a *leasepb.Acquire) bool {
+	if a.ForLockGroup {
+		return false
+	}
 	home := ring.GroupForHash(lease.IDFromBytes(a.Lease).HomeHash())
 	return slices.ContainsFunc(a.Locks, func(l *leasepb.LockRequest) bool {
 		return l.Namespace != a.Locks[0].Namespace || ring.GroupForHash(lease.HashNamespace(l.Namespace)) != home

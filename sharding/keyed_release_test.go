@@ -102,10 +102,14 @@ func TestR8LateCopyOfAReleaseThatCancelledAWait(t *testing.T) {
 func testR8LateCopyOfAReleaseThatCancelledAWait(t *testing.T) {
 	n := startNodes(t, 1)[0]
 	namespaces := inGroups(t, n)
-	for _, isMulti := range []bool{false, true} {
-		lock := fmt.Sprint(namespaces[1], "/", isMulti)
+	for i, c := range []struct{ isMulti, isTransaction bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+		lock, isMulti := fmt.Sprint(namespaces[1], "/", i), c.isMulti
 		id, other := leaseIn(t, n, namespaces[0]), held(t, n, leaseIn(t, n, namespaces[1]), lock)
-		waited := waits(t, n, id, time.Minute, lock)
+		locks := []string{lock}
+		if c.isTransaction {
+			locks = []string{namespaces[0] + "/free", lock}
+		}
+		waited := waits(t, n, id, time.Minute, locks...)
 		if _, err := keyedRelease(t, n, id, isMulti, lock); err != nil {
 			t.Fatal(err)
 		}

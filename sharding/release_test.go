@@ -137,12 +137,15 @@ func held(t *testing.T, n *Node, of []byte, lock string) *leasepb.Grant {
 func waits(t *testing.T, n *Node, of []byte, wait time.Duration, locks ...string) (done chan error) {
 	t.Helper()
 	done = make(chan error, 1)
-	last, _, _ := strings.Cut(locks[len(locks)-1], "/")
+	last, name, _ := strings.Cut(locks[len(locks)-1], "/")
 	go func() {
 		_, err := n.ExecuteCommand(t.Context(), acquireBy(of, wait, locks...))
 		done <- err
 	}()
 	within(t, 5*time.Second, "the acquire waits", func() bool {
+		if len(locks) == 1 {
+			return queueLength(t, n, last, name) > 0
+		}
 		under, err := n.ListTransactions(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -72,6 +72,10 @@ func newWorld(t *testing.T, script ...step) *world {
 	core.Peers, core.LocalReplica = w, func(consensus.GroupID) routing.GroupClient { return w }
 	w.router = newRouter(core, zerolog.Nop())
 	w.leads(there, 5)
+	t.Cleanup(func() { // ends the Cancels that continue in the background
+		core.Closed.Store(true)
+		w.leads(0, 0)
+	})
 	return w
 }
 
@@ -424,6 +428,7 @@ func TestRandomFailures(t *testing.T) {
 			if took := time.Since(began); took > wait+5*time.Second {
 				t.Errorf("seed %d: took %v", seed, took)
 			}
+			synctest.Wait()
 			w.noLeaseMadeTwice()
 			var last *leasepb.Acquire
 			for _, a := range w.asked {

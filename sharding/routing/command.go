@@ -222,7 +222,7 @@ func (j *command) leaseHash() uint64 { return lease.IDFromBytes(j.acquire.Lease)
 // canBeDirect tells whether the first send of an acquire is an AcquireQuery: the locks are in one
 // namespace, in another group than the home of the lease.
 func (j *command) canBeDirect(t *Topology) bool {
-	if j.acquire == nil || j.acquire.OneShot != nil || j.cmd.Key != nil {
+	if j.acquire == nil || j.acquire.OneShot != nil || j.cmd.Key != nil || j.acquire.ForLockGroup {
 		return false
 	}
 	namespace := j.acquire.Locks[0].Namespace

@@ -143,6 +143,9 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if cmd.AtUnixMs == 0 {
 		cmd.AtUnixMs = c.WallClock().UnixMilli()
 	}
+	if a := cmd.GetAcquire(); t.ClusterFormat >= lease.RegistrationFormat && lease.IsForOneNamespace(a) {
+		cmd.Format, a.ForLockGroup = max(cmd.Format, lease.RegistrationFormat), true
+	}
 	home, several := homeOf(t.Ring, cmd)
 	if needsSteps(t, cmd) {
 		j := newKeyedRelease(c, cmd)

@@ -49,8 +49,12 @@ func TestManyNodesJoin(t *testing.T) {
 // Moves between different pairs of groups are open together, while clients use leases across all of them and faults
 // happen (R1, R7, R23).
 func TestConcurrentMoves(t *testing.T) {
+	const allSeeds = 24
 	concurrent := 0
-	for seed := range seedCount(24) {
+	for seed := range uint64(allSeeds) {
+		if seed >= seedCount(allSeeds) && concurrent > 0 {
+			break // faults can keep the moves of a run apart
+		}
 		r, err := simulate(t, Config{
 			Seed: 700 + seed, FaultDuration: 12 * time.Second, NodeCount: 3, GroupCount: 3,
 			startFaults: func(s *Sim) {
