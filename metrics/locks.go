@@ -13,7 +13,7 @@ type AcquireOutcome int
 const (
 	AcquireGranted     AcquireOutcome = iota
 	AcquireHeld                       // other leases hold the lock, possibly until the end of the wait
-	AcquireCancelled                  // the client disconnected, or released its request
+	AcquireCancelled                  // the client disconnected, or released or withdrew its request
 	AcquireRefused                    // other refusals: unknown lease, other mode, a quota
 	AcquireUnavailable                // certainly not done
 	AcquireUnknown                    // possibly done
@@ -92,6 +92,8 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	for outcome, name := range keepaliveOutcomeNames {
 		m.keepaliveCounters[outcome] = keepalives.WithLabelValues(name)
 	}
+	m.withdrawals = newCounterVec(reg, "lockd_withdrawals_total",
+		"Withdrawals of acquires that this node has confirmed. They do not count as acquires.").WithLabelValues()
 }
 
 func (m *Metrics) metricsOf(namespace string) *namespaceMetrics {
@@ -117,6 +119,9 @@ func (m *Metrics) ObserveRelease(namespace string, reason ReleaseReason, held ti
 	n.releaseCounters[reason].Inc()
 	n.holdDuration.Observe(held.Seconds())
 }
+
+// CountWithdrawal counts a withdrawal that has taken effect.
+func (m *Metrics) CountWithdrawal() { m.withdrawals.Inc() }
 
 // CountKeepalive counts one lease of a keepalive.
 func (m *Metrics) CountKeepalive(outcome KeepaliveOutcome) { m.keepaliveCounters[outcome].Inc() }

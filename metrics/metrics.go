@@ -34,6 +34,7 @@ type Metrics struct {
 	requestCounters   *prometheus.CounterVec
 	requestDurations  *prometheus.HistogramVec
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
+	withdrawals       prometheus.Counter
 	namedNamespaces   map[string]*namespaceMetrics // never changed
 	otherNamespaces   *namespaceMetrics
 	phaseDurations    map[string][2]prometheus.Observer // by phase: the metric and its deprecated twin

@@ -35,8 +35,12 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 	if len(locks) > 0 {
 		namespace = locks[0].Namespace
 	}
+	isWithdrawal := cmd.GetAcquire().GetWithdrawal() != nil
 	result, err := m.Service.ExecuteCommand(ctx, cmd)
-	if len(locks) > 0 {
+	if isWithdrawal && errors.Is(err, lease.ErrWithdrawn) {
+		m.metrics.CountWithdrawal()
+	}
+	if len(locks) > 0 && !isWithdrawal {
 		m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, err), time.Duration(result.GetWaitedMs())*time.Millisecond)
 	}
 	if errors.Is(err, lease.ErrQuotaExceeded) {
@@ -49,7 +53,7 @@ func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {
 	switch {
 	case err == nil:
 		return metrics.AcquireGranted
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, errors.Is(err, lease.ErrWithdrawn):
 		return metrics.AcquireCancelled
 	case errors.As(err, new(*lease.LockHeldError)):
 		return metrics.AcquireHeld

@@ -34,6 +34,8 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 	acquire := func() *leasepb.Command {
 		return &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{Locks: []*leasepb.LockRequest{{Namespace: "jobs"}}}}}
 	}
+	withdrawal := acquire()
+	lease.MakeWithdrawal(withdrawal.GetAcquire())
 	for _, tt := range []struct {
 		ctx context.Context
 		cmd *leasepb.Command
@@ -42,6 +44,9 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 		{t.Context(), acquire(), nil},
 		{t.Context(), acquire(), &lease.LockHeldError{}},
 		{gone, acquire(), context.Canceled},
+		{t.Context(), acquire(), lease.ErrWithdrawn},
+		{t.Context(), withdrawal, lease.ErrWithdrawn},
+		{t.Context(), withdrawal, api.ErrOutcomeUnknown},
 		{t.Context(), acquire(), lease.ErrModeConflict},
 		{t.Context(), acquire(), &api.UnavailableError{}},
 		{t.Context(), acquire(), lease.ErrUnavailable},
@@ -58,7 +63,7 @@ func TestAcquiresAreCountedByOutcome(t *testing.T) {
 	want := `
 # HELP lockd_acquires_total Acquires served by this node, by outcome: granted, held (by others), cancelled, refused (for any other reason), unavailable (not done) or unknown. A multi-lock counts once, in the namespace of its first lock.
 # TYPE lockd_acquires_total counter
-lockd_acquires_total{namespace="",outcome="cancelled"} 1
+lockd_acquires_total{namespace="",outcome="cancelled"} 2
 lockd_acquires_total{namespace="",outcome="granted"} 1
 lockd_acquires_total{namespace="",outcome="held"} 1
 lockd_acquires_total{namespace="",outcome="refused"} 1
@@ -71,8 +76,12 @@ lockd_quota_refusals_total{quota="caller_rate"} 0
 lockd_quota_refusals_total{quota="caller_waits"} 0
 lockd_quota_refusals_total{quota="fixed"} 0
 lockd_quota_refusals_total{quota="group_bytes"} 1
+# HELP lockd_withdrawals_total Withdrawals of acquires that this node has confirmed. They do not count as acquires.
+# TYPE lockd_withdrawals_total counter
+lockd_withdrawals_total 1
 `
-	if err := testutil.GatherAndCompare(reg, strings.NewReader(want), "lockd_acquires_total", "lockd_quota_refusals_total"); err != nil {
+	names := []string{"lockd_acquires_total", "lockd_quota_refusals_total", "lockd_withdrawals_total"}
+	if err := testutil.GatherAndCompare(reg, strings.NewReader(want), names...); err != nil {
 		t.Error(err)
 	}
 }
