@@ -70,6 +70,7 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 	if cmd.LockGroupDecision != 0 {
 		return s.acquireForRemoteLease(cmd.Acquire)
 	}
+	s.noteAcquireOfEarlierFormat(cmd.Acquire)
 	return s.applyAcquire(cmd.Acquire, IDFromBytes(cmd.Lease), false)
 }
 

@@ -161,6 +161,18 @@ func (s *State) hasKeyAtHome(l *lease, key *leasepb.IdempotencyKey) bool {
 	return s.keyRecord(l.id.HomeHash(), hash) != nil
 }
 
+// noteAcquireOfEarlierFormat treats a lease as old if a node that has not learned of RegistrationFormat yet sends a
+// keyed acquire to its home. The retry may be served by a node that has.
+func (s *State) noteAcquireOfEarlierFormat(cmd *leasepb.Acquire) {
+	entry := s.scratch.command
+	if entry.Key == nil || entry.Format != SessionFormat || !IsForOneNamespace(cmd) {
+		return
+	}
+	if l := s.liveLease(IDFromBytes(cmd.Lease)); l != nil && l.keysAreWithLocks {
+		s.mutableLease(l).keysAreWithLocks = false
+	}
+}
+
 // scopedKey returns the key under which an acquire is stored. A key belongs to the home namespace of the lease. If it
 // is stored with another namespace, it must not meet the same key of a lease from a third one.
 func (cmd acquire) scopedKey(key *leasepb.IdempotencyKey) *leasepb.IdempotencyKey {

@@ -175,6 +175,20 @@ func TestR29KeyOfAnEarlierFormatIsFoundAtHome(t *testing.T) {
 	mustApply(t, s, forLockGroup(farAcquire(id, "unkeyed")))
 }
 
+// R8: the nodes learn of a new format one after the other, and the group may be the first.
+func TestR29KeyFromALaggingNodeIsFoundAtHome(t *testing.T) {
+	id, s := numberedLease(1), New()
+	mustApply(t, s, ownAll())
+	mustApply(t, s, createCommand(id))
+	first := withTestKey('a', farAcquire(id, "x"))
+	first.Format = RegistrationFormat - 1
+	mustApply(t, s, first)
+	retry := forLockGroup(withTestKey('a', farAcquire(id, "x")))
+	if r := s.Apply(1, 1, retry).Result; r.Code != leasepb.Code_NEEDS_TRANSACTION {
+		t.Errorf("the retry: %v", r)
+	}
+}
+
 // R26: a backup has the registrations of a lease, and the restored cluster must not grant it locks under them.
 func TestR29RestoreLeavesNoRegistration(t *testing.T) {
 	id, far := numberedLease(1), New()
