@@ -132,6 +132,22 @@ func (p *proxy) timeOutAfter(limit time.Duration, count *atomic.Int64) fault {
 	}
 }
 
+// keepOpen does not pass on a closed connection, like haproxy with "mode http": the node takes the client for present.
+func (p *proxy) keepOpen(r request, forward handler) (response, error) {
+	r.ctx = p.closed
+	return forward(r)
+}
+
+// refuseWithdrawals responds like a node from before withdrawals.
+func refuseWithdrawals(r request, forward handler) (response, error) {
+	if !r.isWithdrawal() {
+		return forward(r)
+	}
+	const problem = `{"status":400,"code":"invalid_request","field":"cancel",` +
+		`"detail":"cancel is not a query parameter of this route"}`
+	return response{http.StatusBadRequest, http.Header{"Content-Type": {"application/problem+json"}}, []byte(problem)}, nil
+}
+
 // decodeUnder serves the API under a sub-path only. As nginx does there, it decodes the path, merges slashes and
 // resolves dots before it forwards the request.
 func decodeUnder(subPath string) fault {

@@ -30,6 +30,8 @@ type request struct {
 // is reports whether a request is for an action, such as "acquire".
 func (r request) is(action string) bool { return path.Base(r.url.Path) == action }
 
+func (r request) isWithdrawal() bool { return r.is("acquire") && r.url.Query().Has("cancel") }
+
 type response struct {
 	status int
 	header http.Header

@@ -35,6 +35,9 @@ var scenarios = []scenario{
 	{name: "forced-release-of-one-lock", run: forcedReleaseOfOneLock},
 	{name: "cancelled-wait", run: cancelledWait},
 	{name: "cancelled-as-granted", run: cancelledAsGranted},
+	{name: "cancelled-behind-proxy", run: cancelledBehindProxy},
+	{name: "cancelled-before-arrival", run: cancelledBeforeArrival},
+	{name: "cancelled-at-older-node", run: cancelledAtOlderNode},
 	{name: "closed-during-wait", run: closedDuringWait},
 	{name: "proxy-times-out", run: proxyTimesOut},
 	{name: "decoding-proxy", run: decodingProxy},
@@ -145,9 +148,16 @@ func cancelledWait(s *scene) {
 }
 
 // A wait is cancelled while its grant is on the way. Nobody has to wait for the TTL of that grant.
-func cancelledAsGranted(s *scene) {
+func cancelledAsGranted(s *scene) { s.cancelAsGranted(noFault) }
+
+// The same holds at nodes that have no withdrawals.
+func cancelledAtOlderNode(s *scene) { s.cancelAsGranted(refuseWithdrawals) }
+
+func (s *scene) cancelAsGranted(node fault) {
 	g := newGate()
-	s.proxy.inject(g.withhold)
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		return g.withhold(r, func(r request) (response, error) { return node(r, forward) })
+	})
 	call := s.startClient(longTTL).Begin(adapter.Acquire(adapter.Forever, s.lock))
 	s.await("the cluster has granted the lock", func() bool { return s.isHeldByClient(s.lock) })
 	call.Cancel()
@@ -155,6 +165,46 @@ func cancelledAsGranted(s *scene) {
 	g.open()
 	s.requireNoGrant(call)
 	s.rivalTakes(s.lock)
+}
+
+// A cancelled wait leaves the queue even if the proxy does not pass on closed connections, and the program exits.
+func cancelledBehindProxy(s *scene) {
+	s.proxy.inject(s.proxy.keepOpen)
+	c := s.startClient(longTTL)
+	release := s.rivalTakes(s.lock)
+	s.cancelAndExit(c, s.enqueue(c, s.lock))
+	release()
+	s.rivalTakes(s.lock)
+}
+
+// An acquire that a proxy delivers after its client has given up is not granted.
+func cancelledBeforeArrival(s *scene) {
+	var held atomic.Pointer[request]
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if r.is("acquire") && !r.isWithdrawal() {
+			held.CompareAndSwap(nil, &r)
+			return hang(r, forward)
+		}
+		return forward(r)
+	})
+	c := s.startClient(longTTL)
+	call := c.Begin(adapter.Acquire(adapter.Forever, s.lock))
+	s.await("the proxy has the acquire", func() bool { return held.Load() != nil })
+	s.cancelAndExit(c, call)
+	if _, err := s.proxy.keepOpen(*held.Load(), s.proxy.forward); err != nil {
+		s.t.Fatalf("deliver the acquire: %v", err)
+	}
+	s.rivalTakes(s.lock)
+}
+
+func (s *scene) cancelAndExit(c *adapter.Process, call *adapter.Call) {
+	s.t.Helper()
+	call.Cancel()
+	s.requireNoGrant(call)
+	if err := c.Close(s.ctx); err != nil {
+		s.t.Fatalf("close the client: %v", err)
+	}
+	c.Stop()
 }
 
 // Closing ends the waits and releases the locks. The program may exit immediately afterwards.

@@ -33,7 +33,10 @@ var wrongClients = []wrongClient{
 	{"trusts-late-grant", extendDeadlines, "late-grant", "reports a grant while a rival holds"},
 	{"ignores-lost", ignoreInKeepalives("lost", "lost_count"), "forced-release-of-one-lock", "two holders"},
 	{"ignores-new-secret", ignoreInKeepalives("lease"), "rotated-key", "does not keep the lock"},
-	{"no-cleanup", skipReleases, "cancelled-as-granted", "does not become free"},
+	{"no-cleanup", skipWithdrawals, "cancelled-as-granted", "does not become free"},
+	{"only-closes-connections", skipWithdrawals, "cancelled-behind-proxy", "does not become free"},
+	{"leaves-late-acquire", skipWithdrawals, "cancelled-before-arrival", "does not become free"},
+	{"no-fallback", skipReleases, "cancelled-at-older-node", "does not become free"},
 }
 
 func changeKeys(r request, forward handler) (response, error) {
@@ -44,6 +47,13 @@ func changeKeys(r request, forward handler) (response, error) {
 func skipReleases(r request, forward handler) (response, error) {
 	if r.is("release") {
 		return response{status: http.StatusOK, body: []byte("{}")}, nil
+	}
+	return forward(r)
+}
+
+func skipWithdrawals(r request, forward handler) (response, error) {
+	if r.isWithdrawal() {
+		return response{status: http.StatusNoContent}, nil
 	}
 	return forward(r)
 }
