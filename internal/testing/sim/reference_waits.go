@@ -52,7 +52,11 @@ func (w *referenceModel) checkAllWaits() {
 	}
 	for name, l := range w.lockHistories {
 		for _, q := range l.queue {
-			if age := w.orphanedFor(name, q); age > w.orphanLimit() {
+			age := w.orphanedFor(name, q)
+			if age > 0 {
+				w.sim.eventCounts["orphaned waits"]++
+			}
+			if age > w.orphanLimit() {
 				w.sim.reportViolation("R13: %s still waits for %v, %s after its last request ended", q.lease, name, age)
 			}
 		}
