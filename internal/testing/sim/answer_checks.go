@@ -16,8 +16,9 @@ import (
 type trackedAcquire struct {
 	queueEntryCount  int
 	heldLocks        map[lease.ID]int // by lease
-	mayBeTransaction bool             // a participant may undo parts of it after the answer
-	answeredNotDone  bool             // an answer said that no lock was or will be granted
+	isForSingleLock  bool
+	mayBeTransaction bool // a participant may undo parts of it after the answer
+	answeredNotDone  bool // an answer said that no lock was or will be granted
 	// mayHaveEarlierAttempt: an attempt before the present one had no certain answer.
 	mayHaveEarlierAttempt bool
 	// lostLockByForce: a lock that it was granted was released by force. A retry may then

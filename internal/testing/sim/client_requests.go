@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"lockd/api"
@@ -112,13 +113,14 @@ func newAcquireCommand(r *users.Request) *leasepb.Command {
 // sendAcquire sends an acquire, and lets the reference model follow it.
 func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	cmd := newAcquireCommand(r)
-	isForeign := r.Lease.ID != "" && r.Operations[0].Namespace != r.Lease.Home
-	isTransaction := len(r.Operations) > 1 || isForeign
+	isTransaction := slices.ContainsFunc(r.Operations, func(op history.Operation) bool {
+		return op.Namespace != r.Operations[0].Namespace
+	})
 	if r.WithdrawsAfter > 0 {
 		c.sim.reference.ignoredKeys[string(cmd.Key.Hash)] = true
 	}
 	tracked := c.sim.trackedAcquire(r.Owner)
-	tracked.firstSentAt = cmp.Or(tracked.firstSentAt, c.sim.now)
+	tracked.firstSentAt, tracked.isForSingleLock = cmp.Or(tracked.firstSentAt, c.sim.now), len(r.Operations) == 1
 	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
 	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)

@@ -318,6 +318,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	o := r.fullState.Apply(e.Index, e.Term, cmd)
 	w.checkMoveStep(r, wasFrozen, cmd, &o)
 	w.followTransactions(pending, cmd, &o)
+	w.checkSingleLocks(r, cmd, &o)
 	w.noteResolvedIntents()
 	switch name := operationName(cmd); {
 	case cmd.GetAcquire() != nil && len(o.TransactionsToCoordinate) > 0:
@@ -432,6 +433,19 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 	s.eventCounts["remote leases without locks"] += len(o.EmptyRemoteLeases)
 	if len(o.DecidedTransactions) > 0 && cmd.GetEndLease() != nil || cmd.GetExpire() != nil {
 		s.eventCounts["leases that ended during a transaction"] += len(o.DecidedTransactions)
+	}
+}
+
+// checkSingleLocks reports a transaction or an intent for a single lock. An intent refuses all other clients,
+// even of a shared lock. All leases of a simulation are from format 6, so no old record can require one.
+func (w *referenceModel) checkSingleLocks(r *groupRecord, cmd *leasepb.Command, o *lease.Outcome) {
+	for _, id := range o.TransactionsToCoordinate {
+		if t := r.fullState.Transaction(id); t != nil && len(t.Locks) == 1 {
+			w.sim.reportViolation("R29: acquire %s of a single lock begins transaction %s", t.Owner, id)
+		}
+	}
+	if a := cmd.GetPrepare().GetAcquire(); a != nil && w.sim.trackedAcquire(a.Owner).isForSingleLock {
+		w.sim.reportViolation("R29: acquire %s of a single lock is prepared", a.Owner)
 	}
 }
 

@@ -194,7 +194,7 @@ func isCertain(o history.Outcome) bool {
 // useOneShotLease acquires locks with a lease for them alone.
 func (u *User) useOneShotLease(namespace string) {
 	l := Lease{Home: namespace, TTL: u.Between(time.Second, MaxTTL)}
-	held := u.Acquire(&l, u.drawLocks(namespace, true), u.drawOptions())
+	held := u.Acquire(&l, u.drawLocks(namespace), u.drawOptions())
 	if held == nil {
 		return
 	}
@@ -230,7 +230,7 @@ func (u *User) useOwnLease(home string) {
 		if u.Chance(0.6) { // a lease can have locks in all namespaces
 			namespace = other
 		}
-		held := u.acquireMaybeTwice(l, u.drawLocks(namespace, namespace == home))
+		held := u.acquireMaybeTwice(l, u.drawLocks(namespace))
 		if held == nil {
 			continue
 		}
@@ -312,7 +312,7 @@ func (u *User) Acquire(l *Lease, locks []history.Operation, o AcquireOptions) []
 		op := &locks[i]
 		op.Kind, op.Lease, op.IsOneShot = history.KindAcquire, l.ID, isOneShot
 		op.Owner, op.IdempotencyKey = o.Owner, o.IdempotencyKey
-		op.MayWait = o.Wait > 0 || len(locks) > 1 || op.Namespace != l.Home || u.hasLeft && !isOneShot
+		op.MayWait = o.Wait > 0 || len(locks) > 1 || u.hasLeft && !isOneShot
 		if isOneShot {
 			op.TTL = l.TTL
 		}

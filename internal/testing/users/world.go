@@ -69,10 +69,9 @@ func (u *User) drawLock(namespace string) history.Operation {
 	return op
 }
 
-// drawLocks returns one lock of a namespace, or several, some of them in other namespaces. It
-// returns TryLock only at the home of a lease: else the lock would be reserved at times.
-func (u *User) drawLocks(namespace string, isHome bool) []history.Operation {
-	if isHome && u.Chance(0.15) {
+// drawLocks returns one lock of a namespace, or several, some of them in other namespaces.
+func (u *User) drawLocks(namespace string) []history.Operation {
+	if u.Chance(0.15) {
 		return []history.Operation{ExclusiveLock(namespace, TryLock)}
 	}
 	locks := []history.Operation{u.drawLock(namespace)}
