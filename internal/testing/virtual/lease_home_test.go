@@ -167,7 +167,6 @@ type disturbance struct {
 	happen func(*homeRound)
 }
 
-// The first node, which has the connections of the programs, never restarts.
 var homeDisturbances = []disturbance{
 	{"the leaders change", func(r *homeRound) {
 		r.transferLeader(lockNamespace)
@@ -175,6 +174,7 @@ var homeDisturbances = []disturbance{
 	}},
 	{"the leader of the locks restarts", func(r *homeRound) { r.restartLeader(lockNamespace) }},
 	{"the leader of the other home restarts", func(r *homeRound) { r.restartLeader(r.elsewhere) }},
+	{"the node with the programs' connections restarts", func(r *homeRound) { r.restart(r.nodes[0]) }},
 	{"the locks move", func(r *homeRound) { r.replaceGroup(lockNamespace) }},
 	{"the other home moves", func(r *homeRound) { r.replaceGroup(r.elsewhere) }},
 	{"the first leases are no longer renewed", func(r *homeRound) {
@@ -211,7 +211,11 @@ func (r *homeRound) transferLeader(namespace string) *virtualNode {
 func (r *homeRound) restartLeader(namespace string) {
 	leader := r.transferLeader(namespace)
 	time.Sleep(stepTime)
-	leader.crashProcess(r.random.IntN(2) == 0)
+	r.restart(leader)
+}
+
+func (r *homeRound) restart(n *virtualNode) {
+	n.crashProcess(false)
 	time.Sleep(time.Second)
 	r.repair()
 }

@@ -140,11 +140,14 @@ func (c *virtualClient) sendForFields(ctx context.Context, n *virtualNode, metho
 	request := client.Request{Method: method, Path: path, IdempotencyKey: key, Body: body}
 	resp, err := c.restClient.SendTo(ctx, n.host()+restPort, request)
 	if resp == nil {
-		return 0, map[string]any{"code": err.Error()}
+		return 0, map[string]any{"detail": err.Error()}
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNoContent {
+		return resp.StatusCode, nil
+	}
 	if err := json.NewDecoder(resp.Body).Decode(&fields); err != nil {
-		return 0, map[string]any{"code": err.Error()}
+		return 0, map[string]any{"detail": err.Error()}
 	}
 	return resp.StatusCode, fields
 }
@@ -161,7 +164,7 @@ func newLockProgram(c *virtualCluster, client *virtualClient, name, home string)
 	return p
 }
 
-// send sends a request to the first node, which never restarts, and waits for the response.
+// send sends a request to the first node, and waits for the response.
 func (p *lockProgram) send(method, path string, body any) (status int, fields map[string]any) {
 	return p.client.sendForFields(p.cluster.t.Context(), p.cluster.nodes[0], method, path, "", body)
 }
@@ -304,6 +307,9 @@ func (p *lockProgram) begin(r *programRequest) {
 	p.threads.Go(func() {
 		defer close(r.done)
 		r.status, r.fields = p.client.sendForFields(ctx, p.cluster.nodes[0], r.method, r.path, r.key, r.body)
+		if r.status == 0 && r.key != "" { // the first node has crashed
+			r.status, r.fields = p.client.sendForFields(ctx, p.cluster.nodes[1], r.method, r.path, r.key, r.body)
+		}
 	})
 }
 
@@ -411,7 +417,7 @@ func (p *lockProgram) countOutcomes(counts map[string]int) {
 			counts["granted after a wait"]++
 		case isGrant:
 			counts["granted"]++
-		case isProblem && r.status != 0:
+		case isProblem:
 			counts[code]++
 		}
 	}
