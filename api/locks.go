@@ -257,6 +257,16 @@ type Wait struct {
 	BehindCount     int64        `json:"behind_count"`
 	Reserved        bool         `json:"reserved,omitzero"`      // a multi-lock has it
 	ClosedForMillis int64        `json:"closed_for_ms,omitzero"` // the rest of a lock-delay
+	// Multilock has reserved the lock, or heads its queue while it waits for another lock. It blocks the
+	// request even if the lock is free. It is nil if there is none.
+	Multilock *WaitingMultilock `json:"multilock,omitzero"`
+}
+
+// WaitingMultilock is a multi-lock that blocks a lock without holding it. The waits with its LeaseID show what it
+// waits for.
+type WaitingMultilock struct {
+	LeaseID string `json:"lease_id"`
+	Owner   string `json:"owner"`
 }
 
 // WaitHolder is a lease that holds a lock for which others wait.
@@ -275,4 +285,6 @@ type DeadlockedLease struct {
 	LeaseID  string   `json:"lease_id"`
 	Owner    string   `json:"owner"`
 	WaitsFor LockName `json:"waits_for"`
+	// BehindMultilock is set if the next lease does not hold the lock, but blocks it with a waiting multi-lock.
+	BehindMultilock bool `json:"behind_multilock,omitzero"`
 }

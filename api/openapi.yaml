@@ -265,8 +265,8 @@ paths:
       summary: List the longest waits and the deadlocks.
       description: |
         A multi-lock has one wait for each lock that blocks it. A deadlock is a cycle of leases, each waiting for a lock
-        of the next; it is listed after a few seconds. A caller sees only the waits and deadlocks whose locks it may all
-        read.
+        that the next one holds, or blocks with a waiting multi-lock; it is listed after a few seconds. A caller sees
+        only the waits and deadlocks whose locks it may all read.
       parameters: [{$ref: "#/components/parameters/Limit"}]
       responses:
         "200":
@@ -1687,6 +1687,9 @@ components:
               properties:
                 lease_id: {$ref: "#/components/schemas/LeaseID"}
                 owner: {$ref: "#/components/schemas/Owner"}
+                behind_multilock:
+                  type: boolean
+                  description: Present if the next lease does not hold the lock, but blocks it with a waiting multi-lock.
                 waits_for:
                   type: object
                   required: [namespace, lock]
@@ -1723,6 +1726,15 @@ components:
         behind_count: {type: integer, format: int64, minimum: 0, description: All holders of the lock.}
         reserved: {type: boolean, description: Present if a multi-lock has reserved the lock.}
         closed_for_ms: {type: integer, format: int64, minimum: 1, description: Present while a lock-delay keeps the lock closed.}
+        multilock:
+          type: object
+          description: |
+            The multi-lock that has reserved the lock, or heads its queue while it waits for another lock. It blocks the
+            request even if the lock is free. The waits with its `lease_id` show what it waits for.
+          required: [lease_id, owner]
+          properties:
+            lease_id: {$ref: "#/components/schemas/LeaseID"}
+            owner: {$ref: "#/components/schemas/Owner"}
     Event:
       type: object
       required: [type]

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -298,16 +299,16 @@ const maxScannedWaits = 50_000
 // WaitListOptions selects waits of a group.
 type WaitListOptions struct {
 	Limit int
-	// HoldersOnly leaves out the waits of leases that hold no lock in any group. Only the
-	// others can be part of a deadlock.
+	// HoldersOnly leaves out the waits for a single lock of leases that hold no lock in any
+	// group. Only the others can be part of a deadlock.
 	HoldersOnly bool
 	MaxHolders  int // listed for each lock
 }
 
 // Waits returns the longest waits for locks, the longest first: for each, the lock with its
-// first holders, and a queue with only the request that waits. Requests that came with a move
-// are ordered as if they had been queued then. The views have no metadata. more reports
-// whether there can be others.
+// first holders, the multi-lock that is ahead, and a queue with only the request that waits.
+// Requests that came with a move are ordered as if they had been queued then. The views have no
+// metadata. more reports whether there can be others.
 func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) {
 	scanned, size := 0, 0
 	for r := range s.queuedRequests.Scan {
@@ -315,7 +316,7 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 			break
 		}
 		scanned++
-		if l := s.leaseRecord(r.lease); l.endRecord != nil || o.HoldersOnly && !l.mayHoldLocks() {
+		if l := s.leaseRecord(r.lease); l.endRecord != nil || o.HoldersOnly && !l.mayHoldLocks() && !r.isMultilock() {
 			continue
 		}
 		for i := range r.requestedLocks {
@@ -344,8 +345,39 @@ func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int
 		v.Holders = append(v.Holders, p.holderMessage())
 	}
 	v.NextPermits = int64(l.queue.firstEntry().permits)
-	v.Queue = []*leasepb.Waiter{{Lease: r.lease[:], Owner: r.owner, Mode: w.mode, Permits: int64(w.permits), AtUnixMs: r.queuedAtMillis}}
+	waiter := r.waiterIdentity()
+	waiter.Mode, waiter.Permits, waiter.AtUnixMs = w.mode, int64(w.permits), r.queuedAtMillis
+	v.Queue, v.Ahead = []*leasepb.Waiter{waiter}, s.multilockAhead(l, r, w.mode)
 	return v
+}
+
+// isMultilock reports whether a request can wait for other locks while it blocks one.
+func (r *queuedRequest) isMultilock() bool { return r.isPrepare() || len(r.requestedLocks) > 1 }
+
+// waiterIdentity returns the fields that identify a request in a list of waits.
+func (r *queuedRequest) waiterIdentity() *leasepb.Waiter {
+	w := &leasepb.Waiter{Lease: r.lease[:], Owner: r.owner, TransactionNumber: r.transactionID.Number}
+	if !r.isPrepare() {
+		w.ArrivalNumber = r.arrivalNumber
+	}
+	return w
+}
+
+// multilockAhead returns the multi-lock that keeps a lock from a request without holding it, or nil. It has reserved
+// the lock, or it heads the queue while it waits for another lock. A multi-lock further back is reported once it
+// has reached the head.
+func (s *State) multilockAhead(l *lockRecord, r *queuedRequest, mode leasepb.Mode) *leasepb.Waiter {
+	if x := l.intent; x != nil {
+		return &leasepb.Waiter{Lease: x.lease[:], Owner: x.owner, TransactionNumber: x.transactionID.Number}
+	}
+	if l.isNextInQueue(mode, r.arrivalNumber) {
+		return nil
+	}
+	head := s.mustQueuedRequest(l.queue.firstEntry().arrivalNumber)
+	if !slices.ContainsFunc(s.blockingLocks(head), func(name lockName) bool { return name != l.name }) {
+		return nil
+	}
+	return head.waiterIdentity()
 }
 
 // KeepaliveResult is the outcome of a keepalive for one lease.

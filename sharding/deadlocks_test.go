@@ -142,3 +142,40 @@ func TestFindDeadlocksFindsEveryCircle(t *testing.T) {
 		}
 	})
 }
+
+// A multi-lock blocks a lock that it does not hold. Here "a" waits for the free lock y behind one of "b".
+func TestDeadlockThroughAMultilock(t *testing.T) {
+	type waiter = leasepb.Waiter
+	for _, test := range []struct {
+		name           string
+		ahead, request *waiter // the multi-lock at y, and the request with which b waits for x
+		namespace      string  // of x
+		isDeadlock     bool
+	}{
+		{"it heads the queue", &waiter{ArrivalNumber: 4}, &waiter{ArrivalNumber: 4}, "jobs", true},
+		{"it has an intent", &waiter{TransactionNumber: 4}, &waiter{TransactionNumber: 4}, "other", true},
+		{"another request of its lease waits", &waiter{ArrivalNumber: 4}, &waiter{ArrivalNumber: 5}, "jobs", false},
+		{"the same number in another group", &waiter{ArrivalNumber: 4}, &waiter{ArrivalNumber: 4}, "other", false},
+		{"an intent of an earlier round", &waiter{TransactionNumber: 3}, &waiter{TransactionNumber: 4}, "other", false},
+	} {
+		look := func() []*leasepb.LockView {
+			waits := parseWaits("a:y<- b:x<a")
+			waits[0].Holders, waits[0].Ahead, waits[1].Namespace = nil, test.ahead, test.namespace
+			test.ahead.Lease = testLease("b")
+			request := waits[1].Queue[0]
+			request.ArrivalNumber, request.TransactionNumber = test.request.ArrivalNumber, test.request.TransactionNumber
+			return waits
+		}
+		found := findDeadlocks(look(), look())
+		if got := describeDeadlocks(found); (got == "a:y>b:x") != test.isDeadlock || len(found) > 1 {
+			t.Errorf("%s: %q", test.name, got)
+		} else if test.isDeadlock && (!found[0].Leases[0].BehindMultilock || found[0].Leases[1].BehindMultilock) {
+			t.Errorf("%s: %v", test.name, found[0])
+		}
+		earlier := look()
+		earlier[0].Ahead = nil
+		if got := findDeadlocks(earlier, look()); len(got) > 0 {
+			t.Errorf("%s, in one look only: %s", test.name, describeDeadlocks(got))
+		}
+	}
+}

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -119,6 +117,9 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 		QueuedAt: api.Time{Time: time.UnixMilli(w.AtUnixMs)}, WaitedMillis: max(0, nowMillis-w.AtUnixMs),
 		Behind: []api.WaitHolder{}, BehindCount: v.HoldersCount, Reserved: v.Reserved, ClosedForMillis: max(0, v.LockDelayLeftMs),
 	}
+	if a := v.Ahead; a != nil {
+		wait.Multilock = &api.WaitingMultilock{LeaseID: lease.IDFromBytes(a.Lease).String(), Owner: a.Owner}
+	}
 	for _, h := range v.Holders {
 		wait.Behind = append(wait.Behind, api.WaitHolder{
 			LeaseID: lease.IDFromBytes(h.Lease).String(), Owner: h.Owner, HeldMillis: max(0, nowMillis-h.AtUnixMs), HeardMillis: h.HeardMs, ExpiresInMillis: max(0, h.ExpiresInMs),
@@ -129,7 +130,10 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 
 func deadlockOf(d *shardpb.Deadlock) (circle []api.DeadlockedLease) {
 	for _, l := range d.Leases {
-		circle = append(circle, api.DeadlockedLease{LeaseID: lease.IDFromBytes(l.Lease).String(), Owner: l.Owner, WaitsFor: api.LockName{Namespace: l.Namespace, Lock: l.Lock}})
+		circle = append(circle, api.DeadlockedLease{
+			LeaseID: lease.IDFromBytes(l.Lease).String(), Owner: l.Owner,
+			WaitsFor: api.LockName{Namespace: l.Namespace, Lock: l.Lock}, BehindMultilock: l.BehindMultilock,
+		})
 	}
 	return circle
 }
@@ -169,130 +173,6 @@ func (n *Node) DeadlockCount() int {
 		return len(*found)
 	}
 	return 0
-}
-
-// blockedWait is a wait for a lock, with those of its holders that hold it since the earlier
-// look.
-type blockedWait struct {
-	waiter  lease.ID
-	view    *leasepb.LockView
-	holders []*leasepb.Holder
-	// spare is how many permits holders may keep while the request is granted, and the first one of
-	// the queue before it. Exclusive and shared requests wait until all present holders are gone.
-	spare int64
-}
-
-// waitID identifies a request in the queue of a lock.
-type waitID struct {
-	waiter          lease.ID
-	namespace, lock string
-	queuedAt        int64
-}
-
-func waitIDOf(v *leasepb.LockView) waitID {
-	w := v.Queue[0]
-	return waitID{lease.IDFromBytes(w.Lease), v.Namespace, v.Lock, w.AtUnixMs}
-}
-
-// findDeadlocks returns the deadlocks that two looks at the waits of all groups show. The
-// groups do not answer at the same moment, so one look alone can show a circle that never
-// existed. What both looks show existed at every moment between them.
-//
-// A lease is deadlocked if it waits for holders that are deadlocked themselves. So the search
-// begins with all leases that wait, and removes each whose request could be granted if only
-// the remaining ones kept their locks.
-func findDeadlocks(earlier, later []*leasepb.LockView) []*shardpb.Deadlock {
-	waits := make(map[lease.ID][]*blockedWait)
-	behind := make(map[lease.ID][]lease.ID) // who waits for a holder
-	for _, w := range lastingWaits(earlier, later) {
-		waits[w.waiter] = append(waits[w.waiter], w)
-		for _, h := range w.holders {
-			holder := lease.IDFromBytes(h.Lease)
-			behind[holder] = append(behind[holder], w.waiter)
-		}
-	}
-	isBlocked := func(w *blockedWait) bool { return nextBlocked(w, waits) != lease.ID{} }
-	toCheck := slices.Collect(maps.Keys(waits))
-	for len(toCheck) > 0 {
-		id := toCheck[len(toCheck)-1]
-		toCheck = toCheck[:len(toCheck)-1]
-		if left, ok := waits[id]; ok && !slices.ContainsFunc(left, isBlocked) {
-			delete(waits, id)
-			toCheck = append(toCheck, behind[id]...)
-		}
-	}
-	return circles(waits)
-}
-
-// lastingWaits returns the waits that both looks show, in order of their leases.
-func lastingWaits(earlier, later []*leasepb.LockView) (waits []*blockedWait) {
-	before := make(map[waitID]*leasepb.LockView)
-	for _, v := range earlier {
-		before[waitIDOf(v)] = v
-	}
-	for _, v := range later {
-		first := before[waitIDOf(v)]
-		if first == nil {
-			continue
-		}
-		w := &blockedWait{waiter: lease.IDFromBytes(v.Queue[0].Lease), view: v}
-		if v.Queue[0].Mode == leasepb.Mode_MODE_PERMIT {
-			w.spare = v.Limit - max(v.Queue[0].Permits, v.NextPermits)
-		}
-		for _, h := range v.Holders {
-			if slices.ContainsFunc(first.Holders, func(o *leasepb.Holder) bool { return o.Token == h.Token }) {
-				w.holders = append(w.holders, h)
-			}
-		}
-		waits = append(waits, w)
-	}
-	return waits
-}
-
-// nextBlocked returns a holder that keeps a request waiting for ever if the leases with waits
-// keep their locks, or lease.ID{}.
-func nextBlocked(w *blockedWait, waits map[lease.ID][]*blockedWait) (next lease.ID) {
-	kept := int64(0)
-	for _, h := range w.holders {
-		if id := lease.IDFromBytes(h.Lease); waits[id] != nil {
-			kept += h.Permits
-			next = id
-		}
-	}
-	if kept > w.spare {
-		return next
-	}
-	return lease.ID{}
-}
-
-// circles follows each deadlocked lease to one for which it waits, until a lease comes again.
-func circles(waits map[lease.ID][]*blockedWait) (found []*shardpb.Deadlock) {
-	seenFrom := make(map[lease.ID]lease.ID) // the start of the walk that came by first
-	for _, start := range slices.SortedFunc(maps.Keys(waits), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) }) {
-		var walk []lease.ID
-		var circle shardpb.Deadlock
-		id := start
-		for ; seenFrom[id] == (lease.ID{}); id = followWait(waits, id, &circle) {
-			seenFrom[id] = start
-			walk = append(walk, id)
-		}
-		if seenFrom[id] == start {
-			circle.Leases = circle.Leases[slices.Index(walk, id):]
-			found = append(found, &circle)
-		}
-	}
-	return found
-}
-
-// followWait adds a deadlocked lease to a walk, and returns one for which it waits.
-func followWait(waits map[lease.ID][]*blockedWait, id lease.ID, walk *shardpb.Deadlock) lease.ID {
-	for _, w := range waits[id] {
-		if next := nextBlocked(w, waits); next != (lease.ID{}) {
-			walk.Leases = append(walk.Leases, &shardpb.DeadlockedLease{Lease: id[:], Owner: w.view.Queue[0].Owner, Namespace: w.view.Namespace, Lock: w.view.Lock})
-			return next
-		}
-	}
-	panic("sharding: a deadlocked lease does not wait") // findDeadlocks has removed the others
 }
 
 // waitOrder sorts waits of all groups by the time at which they began.

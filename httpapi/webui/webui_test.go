@@ -289,3 +289,17 @@ func TestEveryPageWarnsWhileTheNodeIsInsecure(t *testing.T) {
 		}
 	}
 }
+
+func TestNowNamesAMultilockThatBlocksAFreeLock(t *testing.T) {
+	rest := newFakeREST(t)
+	free, held := api.LockName{Namespace: "jobs", Lock: "free"}, rest.lock.LockName
+	rest.waits = api.Waits{
+		Waits: []api.Wait{{LockName: free, Owner: "alice", Reserved: true, Multilock: &api.WaitingMultilock{Owner: "<bob>"}}},
+		Deadlocks: [][]api.DeadlockedLease{{
+			{Owner: "alice", WaitsFor: free, BehindMultilock: true}, {Owner: "<bob>", WaitsFor: held},
+		}},
+	}
+	_, html := visit(t, rest, httptest.NewRequest(http.MethodGet, "/ui/", nil))
+	mustContain(t, html, "&lt;bob&gt;</bdi> comes first, with a request for several locks",
+		"&lt;bob&gt;</bdi>, who has asked for it together with other locks.", "alice</bdi> has.")
+}

@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -251,8 +252,14 @@ func writeWaits(out io.Writer, v *api.Waits) {
 			}
 		case w.ClosedForMillis > 0:
 			row[3] = "a lock-delay of " + formatMillis(w.ClosedForMillis)
-		case w.Reserved:
+		case w.Reserved && w.Multilock == nil: // an older node does not name it
 			row[3] = "a multi-lock"
+		}
+		if m := w.Multilock; m != nil {
+			if row[3] != "" {
+				row[3] += ", then "
+			}
+			row[3] += "a multi-lock of " + cmp.Or(m.Owner, "lease "+m.LeaseID)
 		}
 		rows = append(rows, row)
 	}
@@ -273,7 +280,12 @@ func deadlockText(circle []api.DeadlockedLease) string {
 	}
 	var parts []string
 	for i, l := range circle {
-		parts = append(parts, fmt.Sprintf("%s waits for %s/%s, which %s holds", name(l), l.WaitsFor.Namespace, l.WaitsFor.Lock, name(circle[(i+1)%len(circle)])))
+		next := name(circle[(i+1)%len(circle)])
+		blocker := "which " + next + " holds"
+		if l.BehindMultilock {
+			blocker = "behind a multi-lock of " + next
+		}
+		parts = append(parts, fmt.Sprintf("%s waits for %s/%s, %s", name(l), l.WaitsFor.Namespace, l.WaitsFor.Lock, blocker))
 	}
 	return cli.SanitizeText(strings.Join(parts, "; "))
 }

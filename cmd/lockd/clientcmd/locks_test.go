@@ -47,3 +47,23 @@ and 9 more
 		t.Errorf("the output is\n%s\nnot\n%s", &out, want)
 	}
 }
+
+func TestWaitsNameTheMultilock(t *testing.T) {
+	x, y := api.LockName{Namespace: "jobs", Lock: "x"}, api.LockName{Namespace: "jobs", Lock: "y"}
+	var out bytes.Buffer
+	writeWaits(&out, &api.Waits{
+		Deadlocks: [][]api.DeadlockedLease{{{Owner: "al", WaitsFor: y, BehindMultilock: true}, {Owner: "bo", WaitsFor: x}}},
+		Waits: []api.Wait{
+			{LockName: y, Owner: "al", Reserved: true, Multilock: &api.WaitingMultilock{LeaseID: "2", Owner: "bo"}},
+			{LockName: x, Owner: "cy", Behind: []api.WaitHolder{{Owner: "h"}}, Multilock: &api.WaitingMultilock{LeaseID: "3"}},
+		},
+	})
+	want := `DEADLOCK: "al" waits for jobs/y, behind a multi-lock of "bo"; "bo" waits for jobs/x, which "al" holds
+LOCK    WAITED  WAITER  HOLDER                           HELD  LAST-HEARD
+jobs/y  0s      al      a multi-lock of bo               -     -
+jobs/x  0s      cy      h, then a multi-lock of lease 3  0s    -
+`
+	if out.String() != want {
+		t.Errorf("the output is\n%s\nnot\n%s", &out, want)
+	}
+}
