@@ -21,7 +21,9 @@ func TestR13LateCancelOfAKeySparesItsNextGrant(t *testing.T) {
 	}
 	first := acquire()
 	cancel := UndoGrant(first, false, 0)[0].GetCancel()
-	undone := apply(&leasepb.Cancel{Lease: cancel.Lease, Lock: cancel.Lock, Reason: cancel.Reason, UnclaimedKey: first.NewKey})
+	undone := apply(&leasepb.Cancel{
+		Lease: cancel.Lease, Lock: cancel.Lock, Reason: cancel.Reason, UnclaimedKey: first.NewKey,
+	})
 	if len(undone.Released) != 1 {
 		t.Fatalf("the first grant was not taken back: %v", undone)
 	}
