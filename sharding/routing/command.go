@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/lease"
@@ -40,10 +38,8 @@ type command struct {
 	blockedSince time.Duration
 	hasClientKey bool
 	state        state
-	// isDirectInDoubt is set if the response to a direct acquire was lost.
-	isDirectInDoubt bool
-	sentTo          consensus.GroupID // of the last send
-	ticket          uint64            // from the last NEEDS_REGISTRATION
+	sentTo       consensus.GroupID // of the last send
+	ticket       uint64            // from the last NEEDS_REGISTRATION
 	// earlyRead was started with the first send. It is nil once it is used, or known to be of no use.
 	earlyRead *earlyRead
 	// cancel is the Cancel of the acquire, and cancelCause the error for an acquire that was never granted.
@@ -132,11 +128,6 @@ func (j *command) buildRequest(now time.Duration, t Target) Question {
 	if j.attempt.SendCount == 1 && j.expectsRemoteLease(t.Group) {
 		j.earlyRead = j.requests.startEarlyRead(now, j.acquire)
 	}
-	if j.state == sendingDirect {
-		direct := proto.CloneOf(j.cmd)
-		direct.Request = nil
-		return Question{Query: &shardpb.AcquireQuery{Command: direct}}
-	}
 	if j.isNumbered() && j.cmd.Heard == nil {
 		j.cmd.Heard = j.requests.session.takeHeard(t.Group)
 	}
@@ -170,11 +161,7 @@ func (j *command) prepareSend(now time.Duration) {
 // handleResponse implements job.
 func (j *command) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	r = j.classify(now, r)
-	if j.state == sendingDirect && r.kind == interrupted {
-		j.isDirectInDoubt = true
-	}
 	a := j.state.advance(now, s, r)
-	j.isDirectInDoubt = j.isDirectInDoubt || j.state == directInDoubt
 	j.err = r.errorFor(a)
 	switch a {
 	case acknowledge:
@@ -218,17 +205,6 @@ func (j *command) acknowledge() {
 
 // leaseHash returns the hash of the home namespace of an acquire's lease.
 func (j *command) leaseHash() uint64 { return lease.IDFromBytes(j.acquire.Lease).HomeHash() }
-
-// canBeDirect tells whether the first send of an acquire is an AcquireQuery: the locks are in one
-// namespace, in another group than the home of the lease.
-func (j *command) canBeDirect(t *Topology) bool {
-	if j.acquire == nil || j.acquire.OneShot != nil || j.cmd.Key != nil || j.acquire.ForLockGroup {
-		return false
-	}
-	namespace := j.acquire.Locks[0].Namespace
-	return t.Ring.GroupForHash(lease.HashNamespace(namespace)) != t.Ring.GroupForHash(lease.IDFromBytes(j.acquire.Lease).HomeHash()) &&
-		!slices.ContainsFunc(j.acquire.Locks, func(l *leasepb.LockRequest) bool { return l.Namespace != namespace || l.Resize })
-}
 
 // WaitsForTransaction tells whether the sender of a command wants to wait for the end of a
 // transaction that blocks it.

@@ -19,7 +19,6 @@ func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bo
 	cancel := &leasepb.Cancel{
 		Lease: j.acquire.Lease, Lock: &leasepb.LockRef{Namespace: first.Namespace, Lock: first.Lock},
 		Attempt: j.attempt, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE, ForLockGroup: j.acquire.ForLockGroup,
-		WasDirect: j.isDirectInDoubt,
 	}
 	for _, l := range j.acquire.Locks[1:] {
 		if l.Namespace == first.Namespace {

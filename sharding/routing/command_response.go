@@ -17,8 +17,7 @@ var errParted = &api.UnavailableError{
 
 // classify refines the kind of a response by its content and by the time, and keeps what the command needs of it.
 func (j *command) classify(now time.Duration, r response) response {
-	isCommand := j.state == sending || j.state == inDoubt || j.state == sendingDirect || j.state == directInDoubt
-	if isCommand && r.kind == unblocked {
+	if r.kind == unblocked && (j.state == sending || j.state == inDoubt) {
 		return j.classifyUnblocked(now, r)
 	}
 	if r.kind != result {
@@ -57,8 +56,9 @@ func (j *command) classifyResult(now time.Duration, r response) response {
 			return j.classifyUnblocked(now, r)
 		}
 		applied = &leasepb.Result{
-			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks, IsLeaseRemote: j.acquire.GetForLockGroup(),
-			Detail: "a request for several locks has reserved it; try again later, or ask with a longer wait",
+			Code: leasepb.Code_LOCK_HELD, BlockingLocks: applied.BlockingLocks,
+			IsLeaseRemote: j.acquire.GetForLockGroup(),
+			Detail:        "a request for several locks has reserved it; try again later, or ask with a longer wait",
 		}
 	}
 	j.result = applied
@@ -133,8 +133,6 @@ func (j *command) mayHideAnEffect(r *leasepb.Result) bool {
 	switch {
 	case r.Code == leasepb.Code_OK || j.hasClientKey:
 		return false
-	case j.state == directInDoubt: // only the group of the locks knows that others have them
-		return !slices.ContainsFunc(r.BlockingLocks, func(v *leasepb.LockView) bool { return !v.Reserved })
 	case j.cmd.Key != nil && (j.acquire == nil || j.acquire.OneShot != nil):
 		// A random key does not keep an earlier send from arriving late.
 		return r.Code == leasepb.Code_LEASE_NOT_FOUND || r.Code == leasepb.Code_NOT_HOLDER

@@ -24,7 +24,7 @@ func TestS6ReservedResultAfterALostAnswer(t *testing.T) {
 		j := newCommand(routingCore(nil), &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: "jobs", Lock: "x"}, Token: 5,
 		}}}, 0)
-		s := &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+		s := newSearch()
 		if c.lost && j.handleResponse(0, s, newResponse(Target{Node: here, Term: 1}, nil, consensus.ErrOutcomeUnknown)) {
 			t.Fatalf("%s: not sent again", name)
 		}
@@ -44,9 +44,10 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 	cmd := withLease(0)
 	cmd.Key = aKey(1)
 	j := newCommand(core, cmd, 0)
-	s := &leaderSearch{deadline: time.Hour, group: ring.GroupForHash(home), requests: core, followsHash: true, hash: home}
+	s := &leaderSearch{deadline: time.Hour, requests: core}
+	s.moveTo(home)
 	replay := &leasepb.Result{HasIdempotencyKey: true, Replayed: true, Grants: []*leasepb.Grant{{Namespace: elsewhere(ring, "jobs"), Lock: "x", Token: 1}}}
-	if j.handleResponse(0, s, newResponse(Target{Node: here, Term: 1}, replay, nil)) || s.group == ring.GroupForHash(home) {
+	if j.handleResponse(0, s, newResponse(Target{}, replay, nil)) || s.group == ring.GroupForHash(home) {
 		t.Fatal("the other group was not asked about the lease")
 	}
 	if !j.handleResponse(time.Second, s, timedOut) {
@@ -56,6 +57,8 @@ func TestS6UnconfirmedReplayIsNotReturned(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func newSearch() *leaderSearch { return &leaderSearch{requests: routingCore(nil), deadline: time.Hour} }
 
 // timedOut is the end of a request whose leader has not responded.
 var timedOut = response{kind: interrupted, err: ErrNoAnswer}
@@ -79,31 +82,23 @@ func elsewhere(ring *ring.Ring, than string) string {
 // R20: a refusal is the answer only if no earlier send, whose answer was lost, may have left locks.
 func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 	for name, c := range map[string]struct {
-		isDirect, isLost bool
-		code             leasepb.Code
-		blocking         []*leasepb.LockView
-		isUnknown        bool
+		isLost    bool
+		code      leasepb.Code
+		isUnknown bool
 	}{
-		"no answer was lost":              {isDirect: true, code: leasepb.Code_LOCK_HELD},
-		"the group remembers no grant":    {isLost: true, code: leasepb.Code_LOCK_HELD},
-		"a part of the grant has ended":   {isLost: true, code: leasepb.Code_NOT_HOLDER, isUnknown: true},
-		"direct, others hold the lock":    {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, blocking: []*leasepb.LockView{{}}},
-		"direct, the lock is reserved":    {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, blocking: []*leasepb.LockView{{Reserved: true}}, isUnknown: true},
-		"direct, no vote within the wait": {isDirect: true, isLost: true, code: leasepb.Code_LOCK_HELD, isUnknown: true},
-		"direct, no vote for a try":       {isDirect: true, isLost: true, code: leasepb.Code_UNAVAILABLE, isUnknown: true},
-		"direct, the lease is over":       {isDirect: true, isLost: true, code: leasepb.Code_LEASE_NOT_FOUND, isUnknown: true}, // the other group may not know yet
-		"direct, it is granted (again)":   {isDirect: true, isLost: true, code: leasepb.Code_OK},
+		"no answer was lost":            {code: leasepb.Code_NOT_HOLDER},
+		"the group remembers no grant":  {isLost: true, code: leasepb.Code_LOCK_HELD},
+		"the lease has ended":           {isLost: true, code: leasepb.Code_LEASE_NOT_FOUND},
+		"a part of the grant has ended": {isLost: true, code: leasepb.Code_NOT_HOLDER, isUnknown: true},
+		"it is granted (again)":         {isLost: true, code: leasepb.Code_OK},
 	} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
-		if c.isDirect {
-			j.state = sendingDirect
-		}
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), newSearch()
 		j.buildRequest(0, Target{})
 		if c.isLost {
 			j.handleResponse(0, s, newResponse(Target{}, nil, ErrLeaderChanged))
 			j.buildRequest(0, Target{})
 		}
-		isDone := j.handleResponse(0, s, newResponse(Target{}, &leasepb.Result{Code: c.code, BlockingLocks: c.blocking}, nil))
+		isDone := j.handleResponse(0, s, newResponse(Target{}, &leasepb.Result{Code: c.code}, nil))
 		if isDone == c.isUnknown || (j.state == cancelling) != c.isUnknown {
 			t.Errorf("%s: done: %t, in state %d", name, isDone, j.state)
 		}
@@ -114,17 +109,14 @@ func TestR20RefusalAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 // says that it was never granted.
 func TestR20AbortAfterAnAttemptWithUnknownOutcome(t *testing.T) {
 	for wasGranted, want := range map[bool]error{false: ErrNoAnswer, true: api.ErrOutcomeUnknown} {
-		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
-		if wasGranted {
-			j.state = sendingDirect
-		}
+		j, s := newCommand(routingCore(nil), withLease(time.Second), 0), newSearch()
 		j.acquire.Locks = []*leasepb.LockRequest{{Namespace: "far", Lock: "x"}, {Namespace: "far", Lock: "y"}}
 		j.buildRequest(0, Target{})
 		if j.handleResponse(time.Second, s, timedOut) {
 			t.Fatal("the acquire is not cancelled")
 		}
 		cmd := sentCommand(t, j, Target{})
-		if c := cmd.GetCancel(); cmd.Request == nil || c.Attempt.SendCount != 1 || c.WasDirect != wasGranted || len(c.OtherLocks) != 1 {
+		if c := cmd.GetCancel(); cmd.Request == nil || c.Attempt.SendCount != 1 || len(c.OtherLocks) != 1 {
 			t.Errorf("sent %v", cmd)
 		}
 		if j.handleResponse(time.Second, s, newResponse(Target{}, &leasepb.Result{Grants: []*leasepb.Grant{{}}}, nil)) {
@@ -150,7 +142,7 @@ func sentCommand(t *testing.T, j job, to Target) *leasepb.Command {
 // earlier send or its Cancel may still follow.
 func TestR27OnlyRequestsWithoutALostAnswerAreHeard(t *testing.T) {
 	for failure, want := range map[error]int{consensus.ErrUnreachable: 1, consensus.ErrLinkLost: 0, ErrNamespaceMoving: 0} {
-		core, s, leader := routingCore(nil), &leaderSearch{requests: routingCore(nil), deadline: time.Hour}, Target{Group: 1}
+		core, s, leader := routingCore(nil), newSearch(), Target{Group: 1}
 		j := newCommand(core, withLease(0), 0)
 		first := sentCommand(t, j, leader)
 		j.handleResponse(0, s, newResponse(leader, nil, failure))
@@ -180,7 +172,8 @@ func TestR27NoRepeatAfterALongPause(t *testing.T) {
 	}
 	j = newCommand(routingCore(nil), withLease(0), 0)
 	j.handleResponse(lease.KeyRetention, &e.search, timedOut)
-	if j.handleResponse(lease.KeyRetention, &e.search, newResponse(Target{}, &leasepb.Result{Cancelled: true}, nil)); !errors.Is(j.err, api.ErrOutcomeUnknown) {
+	j.handleResponse(lease.KeyRetention, &e.search, newResponse(Target{}, cancelled, nil))
+	if !errors.Is(j.err, api.ErrOutcomeUnknown) {
 		t.Errorf("an acquire that the group does not know any more: %v", j.err)
 	}
 }
@@ -217,7 +210,7 @@ func TestGrantsAreInTheOrderAskedFor(t *testing.T) {
 // R27: no group remembers a direct acquire. If the leader of the home group sent it twice, the first
 // send could be granted after the release of the second.
 func TestR27DirectAcquireIsNotSentTwice(t *testing.T) {
-	m, s := &Message{Command: withLease(0)}, &leaderSearch{requests: routingCore(nil), deadline: time.Hour}
+	m, s := &Message{Command: withLease(0)}, newSearch()
 	if m.handleResponse(0, s, newResponse(Target{}, nil, consensus.ErrUnreachable)) ||
 		!m.handleResponse(0, s, newResponse(Target{}, nil, consensus.ErrLinkLost)) {
 		t.Error("it must be sent again only if it was certainly not applied")

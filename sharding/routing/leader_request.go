@@ -12,7 +12,8 @@ import (
 // ask, interprets the answers, and decides whether to ask again and when to give up. It is a
 // plain value: its RequestRunner calls Step with each event and carries out the returned
 // action. The runner abandons unanswered questions only when the request ends: by then, the
-// request has cancelled its queue entry itself.
+// request has cancelled its queue entry itself. Work that runs beside the request, or outlives
+// it, is started through Requests.Dispatch.
 //
 // A LeaderRequest is used by one goroutine at a time.
 type LeaderRequest struct {

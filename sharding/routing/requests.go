@@ -156,9 +156,6 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)
-	if j.canBeDirect(t) {
-		j.state = sendingDirect
-	}
 	e = c.NewRequestByHash(home, j)
 	e.search.deadline = j.waitEnd + AnswerTimeout
 	e.waits = j.waitEnd > began

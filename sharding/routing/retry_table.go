@@ -20,11 +20,6 @@ const (
 	// inDoubt: a client's command that may have been applied, because a response was lost. The group remembers the
 	// outcome under the command's key or number, so a retry is a lookup (R8, R27).
 	inDoubt
-	// sendingDirect: the first send of an acquire, which the home group passes to the group of the locks. No group
-	// remembers its outcome, so every retry is a transaction.
-	sendingDirect
-	// directInDoubt: the retry of a direct acquire whose response was lost.
-	directInDoubt
 	// registering: the Register that the group of the locks has demanded, at the home of the lease (R29). It may be
 	// applied twice, and grants nothing.
 	registering
@@ -156,24 +151,6 @@ var retryTable = []struct {
 	{in{confirming, confirmingInDoubt}, on{blocked, lost, movedInQueue, rejected, unexpected}, findLeader, unchanged},
 	{in{confirming, confirmingInDoubt}, on{abandoned, interrupted}, cancelAcquire, cancelling},
 
-	// A direct acquire.
-	{in{sendingDirect}, on{result, ambiguous}, complete, finished},
-	{in{sendingDirect}, on{overloaded, blocked, spansGroups, abandoned}, fail, finished},
-	{in{sendingDirect}, on{unblocked, needsTransaction}, resend, sending},
-	{in{sendingDirect}, on{notApplied, unsupported}, findLeader, sending},
-	{in{sendingDirect}, on{wrongGroup}, followMove, sending},
-	{in{sendingDirect, directInDoubt}, on{replayed}, verifyGrants, verifying},
-	{in{sendingDirect, directInDoubt}, on{movedInQueue}, followMove, directInDoubt},
-	{in{sendingDirect, directInDoubt}, on{lost, rejected}, failOver, directInDoubt},
-	{in{sendingDirect, directInDoubt}, on{interrupted}, cancelAcquire, cancelling},
-	{in{sendingDirect, directInDoubt}, on{unexpected}, failUnknown, finished},
-	{in{directInDoubt}, on{result}, complete, finished},
-	{in{directInDoubt}, on{unblocked, needsTransaction}, resend, unchanged},
-	{in{directInDoubt}, on{notApplied, unsupported, overloaded}, findLeader, unchanged},
-	{in{directInDoubt}, on{wrongGroup}, followMove, unchanged},
-	{in{directInDoubt}, on{blocked, spansGroups}, failUnknown, finished},
-	{in{directInDoubt}, on{ambiguous, abandoned}, cancelAcquire, cancelling},
-
 	// The acquire was granted once, so a failure of the query never means "not done".
 	{in{verifying}, on{result}, complete, finished},
 	{in{verifying}, on{replayed}, verifyGrants, unchanged},
@@ -217,12 +194,9 @@ var retryTable = []struct {
 	// No job classifies a response like this in these states.
 	{in{sending, inDoubt}, on{registered, leaseEnded, waitOver}, failUnknown, finished},
 	{
-		in{sendingDirect, directInDoubt},
-		on{needsRegistration, registered, unconfirmed, leaseEnded, waitOver}, failUnknown, finished,
-	},
-	{
 		in{registering, registeringInDoubt},
-		on{ambiguous, replayed, unconfirmed, leaseEnded, spansGroups, needsRegistration, waitOver}, failUnknown, finished,
+		on{ambiguous, replayed, unconfirmed, leaseEnded, spansGroups, needsRegistration, waitOver},
+		failUnknown, finished,
 	},
 	{
 		in{confirming, confirmingInDoubt, verifying, cancelling, undoing},

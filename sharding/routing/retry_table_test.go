@@ -14,7 +14,7 @@ import (
 )
 
 var stateNames = [finished]string{
-	sending: "sending", inDoubt: "inDoubt", sendingDirect: "sendingDirect", directInDoubt: "directInDoubt",
+	sending: "sending", inDoubt: "inDoubt",
 	registering: "registering", registeringInDoubt: "registeringInDoubt", confirming: "confirming",
 	confirmingInDoubt: "confirmingInDoubt", undoing: "undoing",
 	verifying: "verifying", cancelling: "cancelling", reading: "reading", updating: "updating",
@@ -83,7 +83,9 @@ func TestEveryRowOfTheRetryTable(t *testing.T) {
 				t.Errorf("%s: a minute later, the search ends with %v", name, err)
 			}
 		}
-		want := map[action]error{fail: ErrNoAnswer, failUnknown: api.ErrOutcomeUnknown, detach: api.ErrOutcomeUnknown}[a]
+		want := map[action]error{
+			fail: ErrNoAnswer, failUnknown: api.ErrOutcomeUnknown, detach: api.ErrOutcomeUnknown,
+		}[a]
 		if r.errorFor(a) != want {
 			t.Errorf("%s: the error is %v, want %v", name, r.errorFor(a), want)
 		}
@@ -128,7 +130,7 @@ func TestR20NoPathFromALostResponseToNotDone(t *testing.T) {
 			visit(next, path)
 		}
 	}
-	for _, first := range []state{sending, sendingDirect, updating} {
+	for _, first := range []state{sending, updating} {
 		visit(position{state: first}, stateNames[first]+":")
 	}
 }
