@@ -295,6 +295,10 @@ func (h *told) follow(t *rapid.T, cmd *leasepb.Command, o Outcome) {
 		ref := c.LockDelay
 		checkpoint(TimerID{Kind: TimerLockDelay, Namespace: ref.Lock.Namespace, Lock: ref.Lock.Lock, Number: ref.Index}, c.RemainingMs)
 	}
+	for _, c := range cmd.GetCheckpointTimers().GetKeys() {
+		id := TimerID{Kind: TimerIdempotencyKey, Key: KeyHash(c.Key.Hash), HomeHash: c.Key.HomeHash, Number: c.Key.Index}
+		checkpoint(id, c.RemainingMs)
+	}
 	full := make(map[TimerID]TimerChange)
 	h.state.Timers(func(c TimerChange) bool {
 		full[c.ID] = c
@@ -431,6 +435,10 @@ func drawCommand(t *rapid.T, h *history) *leasepb.Command {
 			c.LockDelays = append(c.LockDelays, &leasepb.LockDelayCheckpoint{LockDelay: ref, RemainingMs: 1000})
 			return true
 		})
+		for k := range h.state.keyRecords.Scan {
+			ref := &leasepb.RememberedKeyRef{Hash: k.hash[:], Index: k.index, HomeHash: k.homeHash}
+			c.Keys = append(c.Keys, &leasepb.KeyCheckpoint{Key: ref, RemainingMs: 1000})
+		}
 		cmd.Op = &leasepb.Command_CheckpointTimers{CheckpointTimers: c}
 	case "expire":
 		second := drawLease(t)

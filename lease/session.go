@@ -58,6 +58,8 @@ type keyRecord struct {
 	// for ForgetKeys.
 	isPending bool
 	index     uint64
+	// remainingMillis is the last checkpoint of the retention, 0 for none (R25).
+	remainingMillis int64
 	// lockEntries are the granted locks, in the order of the request, or the released
 	// ones, without their metadata.
 	lockEntries  []*lockEntry
@@ -105,7 +107,8 @@ func (k *keyRecord) expiryTimer() TimerChange {
 	if k.releaseNumber != 0 {
 		retention += maxReleaseTime
 	}
-	return TimerChange{ID: TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}, Duration: retention}
+	id := TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}
+	return TimerChange{ID: id, Duration: retention, Remaining: milliseconds(k.remainingMillis)}
 }
 
 // keyRecord returns the record of a key, or nil. The same key with another home is a
@@ -419,6 +422,7 @@ func (s *State) rememberKey(k *keyRecord) {
 	if k.index = k.sendCount; !k.isNumbered() {
 		k.index = s.nextNumber()
 	}
+	k.remainingMillis = 0
 	s.setKeyRecord(k)
 	s.startTimer(k.expiryTimer())
 }

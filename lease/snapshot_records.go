@@ -388,7 +388,11 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
 	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
 	if c.format >= GraceFormat {
-		c.codeFlags(&k.wasReplayed)
+		hasCheckpoint := k.remainingMillis > 0
+		c.codeFlags(&k.wasReplayed, &hasCheckpoint)
+		if hasCheckpoint {
+			codeNumber(c, &k.remainingMillis)
+		}
 	}
 	if isStep {
 		codeNumber(c, &k.releaseNumber)

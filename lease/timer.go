@@ -85,7 +85,7 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 
 func milliseconds(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
-// checkpointTimers stores how much time leases and lock-delays have left (R25). The
+// checkpointTimers stores how much time leases, lock-delays and keys have left (R25). The
 // timers of the present leader go on.
 type checkpointTimers struct{ *leasepb.CheckpointTimers }
 
@@ -103,6 +103,11 @@ func (cmd checkpointTimers) validate() string {
 	for _, c := range cmd.GetLockDelays() {
 		if !isValidLockRef(c.GetLockDelay().GetLock()) || !isValidDelay(c.RemainingMs) {
 			return "malformed checkpoint of a lock-delay"
+		}
+	}
+	for _, c := range cmd.GetKeys() {
+		if len(c.GetKey().GetHash()) != len(KeyHash{}) || c.RemainingMs <= 0 {
+			return "malformed checkpoint of a key"
 		}
 	}
 	return ""
@@ -130,7 +135,24 @@ func (cmd checkpointTimers) apply(s *State) *leasepb.Result {
 			s.checkpointLockDelay(d, c.RemainingMs)
 		}
 	}
+	for _, c := range cmd.GetKeys() {
+		s.checkpointKey(c)
+	}
 	return &leasepb.Result{}
+}
+
+// KeyCheckpointFormat is the first format in which keys have checkpoints.
+const KeyCheckpointFormat = 6
+
+// checkpointKey stores what is left of the retention of a key, unless the key was stored anew since.
+func (s *State) checkpointKey(c *leasepb.KeyCheckpoint) {
+	k := s.keyRecord(c.Key.HomeHash, KeyHash(c.Key.Hash))
+	if k == nil || k.isPending || k.index != c.Key.Index || !s.OwnsHash(k.homeHash) || s.format < KeyCheckpointFormat {
+		return
+	}
+	changed := *k
+	changed.remainingMillis = c.RemainingMs
+	s.setKeyRecord(&changed)
 }
 
 // checkpointLockDelay replaces the record of a lock-delay, which snapshots may share.

@@ -3957,6 +3957,7 @@ type CheckpointTimers struct {
 	LockDelays    []*LockDelayCheckpoint `protobuf:"bytes,2,rep,name=lock_delays,json=lockDelays,proto3" json:"lock_delays,omitempty"`
 	Promises      []*PromiseCheckpoint   `protobuf:"bytes,3,rep,name=promises,proto3" json:"promises,omitempty"` // since format 6
 	Rounds        []*RoundCheckpoint     `protobuf:"bytes,4,rep,name=rounds,proto3" json:"rounds,omitempty"`     // since format 6
+	Keys          []*KeyCheckpoint       `protobuf:"bytes,5,rep,name=keys,proto3" json:"keys,omitempty"`         // since format 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4019,6 +4020,66 @@ func (x *CheckpointTimers) GetRounds() []*RoundCheckpoint {
 	return nil
 }
 
+func (x *CheckpointTimers) GetKeys() []*KeyCheckpoint {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+// KeyCheckpoint has the part of a key's retention that is left.
+type KeyCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *RememberedKeyRef      `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	RemainingMs   int64                  `protobuf:"varint,2,opt,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyCheckpoint) Reset() {
+	*x = KeyCheckpoint{}
+	mi := &file_lease_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyCheckpoint) ProtoMessage() {}
+
+func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
+func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *KeyCheckpoint) GetRemainingMs() int64 {
+	if x != nil {
+		return x.RemainingMs
+	}
+	return 0
+}
+
 // PromiseCheckpoint lowers the promised_ms of a lease's last ChangeLease to what is left of it.
 type PromiseCheckpoint struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4030,7 +4091,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4042,7 +4103,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4055,7 +4116,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4082,7 +4143,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4094,7 +4155,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4168,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4134,7 +4195,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +4207,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4220,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4186,7 +4247,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4198,7 +4259,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4211,7 +4272,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -4232,7 +4293,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4305,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4257,7 +4318,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4291,7 +4352,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4364,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4377,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4332,7 +4393,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4344,7 +4405,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4357,7 +4418,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4384,7 +4445,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4396,7 +4457,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4409,7 +4470,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4436,7 +4497,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4448,7 +4509,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4461,7 +4522,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Import) GetMove() *Move {
@@ -4511,7 +4572,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4523,7 +4584,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4536,7 +4597,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4570,7 +4631,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4582,7 +4643,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4595,7 +4656,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4615,7 +4676,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4627,7 +4688,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4640,7 +4701,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4660,7 +4721,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +4733,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +4746,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4758,7 +4819,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4770,7 +4831,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,7 +4844,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Result) GetCode() Code {
@@ -5069,7 +5130,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5081,7 +5142,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5094,7 +5155,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -5171,7 +5232,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5183,7 +5244,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5196,7 +5257,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -5287,7 +5348,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5360,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5373,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5407,7 +5468,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5480,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5493,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -5597,7 +5658,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5609,7 +5670,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5622,7 +5683,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5743,7 +5804,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +5816,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +5829,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6116,13 +6177,17 @@ const file_lease_proto_rawDesc = "" +
 	"\x05locks\x18\x01 \x03(\v2\x1c.lockd.lease.v1.LockDelayRefR\x05locks\"Q\n" +
 	"\fLockDelayRef\x12+\n" +
 	"\x04lock\x18\x01 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x89\x02\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xbc\x02\n" +
 	"\x10CheckpointTimers\x127\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1f.lockd.lease.v1.LeaseCheckpointR\x06leases\x12D\n" +
 	"\vlock_delays\x18\x02 \x03(\v2#.lockd.lease.v1.LockDelayCheckpointR\n" +
 	"lockDelays\x12=\n" +
 	"\bpromises\x18\x03 \x03(\v2!.lockd.lease.v1.PromiseCheckpointR\bpromises\x127\n" +
-	"\x06rounds\x18\x04 \x03(\v2\x1f.lockd.lease.v1.RoundCheckpointR\x06rounds\"L\n" +
+	"\x06rounds\x18\x04 \x03(\v2\x1f.lockd.lease.v1.RoundCheckpointR\x06rounds\x121\n" +
+	"\x04keys\x18\x05 \x03(\v2\x1d.lockd.lease.v1.KeyCheckpointR\x04keys\"f\n" +
+	"\rKeyCheckpoint\x122\n" +
+	"\x03key\x18\x01 \x01(\v2 .lockd.lease.v1.RememberedKeyRefR\x03key\x12!\n" +
+	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs\"L\n" +
 	"\x11PromiseCheckpoint\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12!\n" +
 	"\fremaining_ms\x18\x02 \x01(\x03R\vremainingMs\"J\n" +
@@ -6370,7 +6435,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
@@ -6423,26 +6488,27 @@ var file_lease_proto_goTypes = []any{
 	(*EndLockDelay)(nil),          // 48: lockd.lease.v1.EndLockDelay
 	(*LockDelayRef)(nil),          // 49: lockd.lease.v1.LockDelayRef
 	(*CheckpointTimers)(nil),      // 50: lockd.lease.v1.CheckpointTimers
-	(*PromiseCheckpoint)(nil),     // 51: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 52: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 53: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 54: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 55: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 56: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 57: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 58: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 59: lockd.lease.v1.Import
-	(*Activate)(nil),              // 60: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 61: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 62: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 63: lockd.lease.v1.Discard
-	(*Result)(nil),                // 64: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 65: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 66: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 67: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 68: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 69: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 70: lockd.lease.v1.Event
+	(*KeyCheckpoint)(nil),         // 51: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 52: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 53: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 54: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 55: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 56: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 57: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 58: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 59: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 60: lockd.lease.v1.Import
+	(*Activate)(nil),              // 61: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 62: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 63: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 64: lockd.lease.v1.Discard
+	(*Result)(nil),                // 65: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 66: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 67: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 68: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 69: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 70: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 71: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	10,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -6457,7 +6523,7 @@ var file_lease_proto_depIdxs = []int32{
 	46,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
 	47,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
 	48,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	54,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	55,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
 	27,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
 	29,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
 	32,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
@@ -6465,13 +6531,13 @@ var file_lease_proto_depIdxs = []int32{
 	35,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
 	36,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
 	38,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	58,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	59,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	60,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	61,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	62,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	63,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	56,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	59,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	60,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	61,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	62,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	63,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	64,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	57,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
 	43,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
 	44,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	14,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
@@ -6491,7 +6557,7 @@ var file_lease_proto_depIdxs = []int32{
 	22,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
 	20,  // 44: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
 	10,  // 45: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	65,  // 46: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	66,  // 46: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
 	24,  // 47: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
 	1,   // 48: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
 	26,  // 49: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
@@ -6509,61 +6575,63 @@ var file_lease_proto_depIdxs = []int32{
 	18,  // 61: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
 	34,  // 62: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
 	37,  // 63: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	65,  // 64: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	66,  // 64: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
 	39,  // 65: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
 	39,  // 66: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
 	8,   // 67: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
 	18,  // 68: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
 	4,   // 69: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	55,  // 70: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	56,  // 70: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
 	45,  // 71: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
 	8,   // 72: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
 	8,   // 73: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
 	49,  // 74: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
 	8,   // 75: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	52,  // 76: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	53,  // 77: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	51,  // 78: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	53,  // 76: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	54,  // 77: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	52,  // 78: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
 	31,  // 79: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	49,  // 80: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	55,  // 81: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	12,  // 82: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	57,  // 83: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	57,  // 84: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	57,  // 85: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	57,  // 86: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	57,  // 87: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	57,  // 88: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	5,   // 89: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	65,  // 90: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	65,  // 91: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	8,   // 92: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	8,   // 93: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	18,  // 94: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	26,  // 95: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	68,  // 96: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	45,  // 97: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	55,  // 98: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	22,  // 99: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 100: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 101: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 102: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 103: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 104: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 105: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	66,  // 106: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	67,  // 107: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	67,  // 108: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	7,   // 109: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	65,  // 110: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	65,  // 111: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	6,   // 112: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 113: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	114, // [114:114] is the sub-list for method output_type
-	114, // [114:114] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	51,  // 80: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	56,  // 81: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	49,  // 82: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	56,  // 83: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	12,  // 84: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	58,  // 85: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	58,  // 86: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	58,  // 87: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	58,  // 88: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	58,  // 89: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	58,  // 90: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	5,   // 91: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	66,  // 92: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	66,  // 93: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	8,   // 94: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	8,   // 95: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	18,  // 96: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	26,  // 97: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	69,  // 98: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	45,  // 99: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	56,  // 100: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	22,  // 101: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 102: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 103: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 104: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 105: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 106: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 107: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	67,  // 108: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	68,  // 109: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	68,  // 110: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	7,   // 111: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	66,  // 112: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	66,  // 113: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	6,   // 114: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 115: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	116, // [116:116] is the sub-list for method output_type
+	116, // [116:116] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -6606,15 +6674,15 @@ func file_lease_proto_init() {
 	}
 	file_lease_proto_msgTypes[35].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[39].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[59].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[62].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[60].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[63].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -122,6 +122,8 @@ type leaderCheckpoints struct {
 	renewedLeases []*leaderTimer[lease.ID]
 	// checkpointAt is when an entry that is not full may follow.
 	checkpointAt time.Duration
+	// dueKeys are the keys whose checkpoints a hand-over has yet to propose.
+	dueKeys []*leaderTimer[idempotencyKey]
 	// awaitedCheckpoints are the answers to CheckpointQuery.
 	awaitedCheckpoints []*routing.Promise
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 )
@@ -23,7 +24,7 @@ func (r *rig) handOver() {
 
 // R25: every timer ends on time, neither earlier nor later, however often the leadership is handed over.
 func TestR25TimersCountDownOverHandOvers(t *testing.T) {
-	const length, step = 2 * time.Minute, 4 * time.Second
+	const length, step = lease.KeyRetention, 4 * time.Second
 	// start begins a timer of that length. The function that it returns acts as the client does after each step.
 	for name, start := range map[string]func(r *rig) (isRunning func() bool){
 		"the TTL of a silent lease": func(r *rig) func() bool {
@@ -58,6 +59,12 @@ func TestR25TimersCountDownOverHandOvers(t *testing.T) {
 			r.grant(1, "x", time.Hour)
 			r.do(forceRelease("x", length))
 			return func() bool { return r.view("x").InLockDelay }
+		},
+		"a remembered key": func(r *rig) func() bool {
+			cmd := r.acquire(1, "x", time.Hour, 0)
+			cmd.Key = &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
+			r.do(cmd)
+			return func() bool { return r.s.State.Stats().IdempotencyKeys > 0 }
 		},
 		"a wait": func(r *rig) func() bool {
 			r.grant(1, "x", time.Hour)

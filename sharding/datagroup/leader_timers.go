@@ -134,7 +134,7 @@ type leaderTimer[K comparable] struct {
 	// checkpointedAt is when the timer started, or when its last checkpoint was proposed.
 	checkpointedAt time.Duration
 	// hasCheckpoint is set while the log may have a checkpoint of the timer. It is always set
-	// for a lock-delay, which no keepalive renews.
+	// for a lock-delay and a key, which no keepalive renews.
 	hasCheckpoint bool
 	// isCheckpointOpen is set while a checkpoint or a renewal is proposed and not applied.
 	isCheckpointOpen bool
@@ -175,6 +175,9 @@ func (t *timerHeap[K]) appendTimer(now time.Duration, id K, c lease.TimerChange)
 	tm := &leaderTimer[K]{id: id, isFenced: c.IsFenced}
 	tm.setDuration(now, c)
 	tm.checkpointedAt, tm.hasCheckpoint = now, c.Remaining > 0 || c.ID.Kind == lease.TimerLockDelay
+	if c.ID.Kind == lease.TimerIdempotencyKey {
+		tm.hasCheckpoint = true
+	}
 	tm.nextCheckAt = t.nextCheck(tm)
 	t.timersByID[id] = tm
 	t.Push(tm)
