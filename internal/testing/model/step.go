@@ -20,13 +20,19 @@ type Step struct {
 
 // String returns the text with the names filled in.
 func (s Step) String() string {
+	letter := func(names string) string {
+		if int(s.Transaction) >= len(names) {
+			return fmt.Sprint(names[:1], s.Transaction+1)
+		}
+		return names[s.Transaction : s.Transaction+1]
+	}
 	return strings.NewReplacer(
 		"{T}", fmt.Sprint("T", s.Transaction+1),
 		"{P}", fmt.Sprint("P", s.At+1),
 		"{G}", string(rune('A'+s.At)),
 		"{n}", fmt.Sprint(s.Token),
-		"{L}", "LK"[s.Transaction:s.Transaction+1],
-		"{X}", "YX"[s.Transaction:s.Transaction+1],
+		"{L}", letter("LK"),
+		"{X}", letter("YX"),
 	).Replace(s.Text)
 }
 
