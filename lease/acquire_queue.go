@@ -350,7 +350,7 @@ func (s *State) canGrantRequest(r *queuedRequest) bool {
 		switch {
 		case w.needsGrant && !s.canGrantLockTo(r, w):
 			return false
-		case !w.needsGrant && r.isPrepare() && s.lockRecord(w.lock).intent != nil:
+		case !w.needsGrant && r.isPrepare() && s.lockRecord(w.lock).isReserved():
 			return false
 		}
 	}

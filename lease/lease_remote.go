@@ -289,3 +289,13 @@ func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 	s.noteRemoteRelease(l, cmd.Namespace)
 	return &leasepb.Result{Released: grantMessages(s.scratch.releasedEntries)}
 }
+
+// HasIntents reports whether a transaction of a lease has intents in this group.
+func (s *State) HasIntents(t TransactionID, of ID) bool {
+	for x := range s.intentsOf(of, "") {
+		if x.transactionID == t {
+			return true
+		}
+	}
+	return false
+}

@@ -46,6 +46,8 @@ type lockRecord struct {
 	lastToken uint64
 	// intent is set while a transaction has reserved the lock.
 	intent *intent
+	// barrier is set while a forced release waits for other groups (lock_barrier.go). It is never changed in place.
+	barrier *lockDelay
 	// lockDelays are the lock-delays that run, in order of index. Records of snapshots and
 	// moves share the list, so it is replaced, and never changed.
 	lockDelays  []*lockDelay
@@ -100,14 +102,17 @@ func (s *State) mutableLockSameIndex(name lockName) *lockRecord {
 
 // isUnused reports whether the record of the lock can be deleted.
 func (l *lockRecord) isUnused() bool {
-	return l.holders.len() == 0 && l.queue == nil && len(l.lockDelays) == 0 && l.intent == nil && l.unfinishedNumber == 0
+	return l.holders.len() == 0 && l.queue == nil && len(l.lockDelays) == 0 && !l.isReserved() && l.unfinishedNumber == 0
 }
 
-// hasRoomFor reports whether the holders, the intent and the lock-delay allow one more
+// hasRoomFor reports whether the holders, intent, barrier and lock-delays allow one more
 // holder. It ignores the queue.
 func (l *lockRecord) hasRoomFor(mode leasepb.Mode, permits int32) bool {
 	if l.intent != nil {
 		return false // R9
+	}
+	if l.barrier != nil {
+		return false // R24
 	}
 	switch inUse, isTaken := l.modeInUse(); {
 	case !isTaken:

@@ -16,6 +16,8 @@ type lockDelay struct {
 	remainingMillis int64
 	mode            leasepb.Mode
 	permits         int32 // 0 unless the mode is modePermit
+	// forcedToken is for a barrier: the token that its forced release names, or 0 for all holders.
+	forcedToken uint64
 }
 
 // maxLockDelays bounds the lock-delays of one lock that run at the same time. Further ones
@@ -106,6 +108,10 @@ func (cmd endLockDelay) apply(s *State) *leasepb.Result {
 		}
 		if c, found := s.derived.lockDelays.Get(&lockDelay{index: ref.Index, name: name}); found {
 			l := s.mutableLock(name)
+			if c == l.barrier {
+				s.endBarrier(l)
+				continue
+			}
 			s.endLockDelay(l, c)
 			s.scheduleRecheck(l)
 		}

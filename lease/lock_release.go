@@ -243,9 +243,22 @@ func (cmd forceRelease) newKeyRecord() keyRecord {
 }
 
 func (cmd forceRelease) apply(s *State) *leasepb.Result {
+	result := cmd.releaseHolders(s)
+	if !s.followsOldRule(oldNoBarrier) {
+		s.updateBarrier(cmd.ForceRelease, result)
+	}
+	return result
+}
+
+// dependsOnIntent reports whether the outcome of an intent's transaction can change what the release finds (R4).
+func (cmd forceRelease) dependsOnIntent(s *State, x *intent) bool {
+	return x != nil && (cmd.Token == 0 || cmd.Token == x.token || s.followsOldRule(oldNoBarrier))
+}
+
+func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	var holders entryList
 	if k := s.lockRecord(lockNameOf(cmd.Lock)); k != nil {
-		if k.intent != nil { // R4
+		if cmd.dependsOnIntent(s, k.intent) {
 			t := s.transaction(k.intent.transactionID)
 			if t == nil {
 				return refuseReserved(k.intent)

@@ -168,6 +168,9 @@ func (c *moveSplit) moveLock(l *lockRecord) {
 	if l.intent != nil {
 		c.noteRemoteLease(l.intent.lease)
 	}
+	if l.barrier != nil {
+		from.stopTimer(l.barrier.expiryTimer())
+	}
 	for _, d := range l.lockDelays {
 		from.stopTimer(d.expiryTimer())
 	}

@@ -77,6 +77,8 @@ const (
 const (
 	// oldUnchargedLists: changes to a lease's list of namespaces do not count towards the budget of an entry.
 	oldUnchargedLists oldRule = 5
+	// oldNoBarrier: a forced release never closes its lock, and depends on any intent, even if it names another token.
+	oldNoBarrier oldRule = 5
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

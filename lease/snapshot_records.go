@@ -192,7 +192,11 @@ func (l *lockRecord) code(c *snapshotCodec) {
 		passed = l.queue.passedArrival
 	}
 	hasLockDelay, isUnfinished, hasPassed := len(l.lockDelays) > 0, l.unfinishedNumber != 0, passed != 0
-	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed) // The last two are set from format 2 on.
+	hasBarrier := l.barrier != nil
+	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed, &hasBarrier) // Set from formats 1, 2, 2 and 6 on.
+	if hasBarrier {
+		l.codeBarrier(c)
+	}
 	if hasLockDelay {
 		l.codeLockDelays(c)
 	}

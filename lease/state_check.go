@@ -148,6 +148,9 @@ func (c *stateChecker) checkLock(l *lockRecord) {
 
 	used, permits := int64(0), int32(0)
 	ok(len(l.lockDelays) <= maxLockDelays, "has too many lock-delays")
+	if b := l.barrier; b != nil {
+		ok(!s.followsOldRule(oldNoBarrier) && b.index <= s.counter && isValidDelay(b.remainingMillis), "has a malformed barrier")
+	}
 	for i, d := range l.lockDelays {
 		ok(d.name == l.name && (i == 0 || l.lockDelays[i-1].index < d.index), "its lock-delays are not listed in order")
 		ok(d.index <= s.counter && isValidDelay(d.delayMillis) && isValidDelay(d.remainingMillis) && (d.permits > 0) == (d.mode == modePermit), "has a malformed lock-delay")

@@ -187,6 +187,9 @@ func (s *State) indexLock(l *lockRecord, change int) {
 	if l.intent != nil {
 		changeIndex(d.intents, l.intent, change)
 	}
+	if l.barrier != nil {
+		changeIndex(d.lockDelays, l.barrier, change)
+	}
 	for _, delay := range l.lockDelays {
 		changeIndex(d.lockDelays, delay, change)
 	}

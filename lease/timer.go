@@ -160,6 +160,10 @@ func (s *State) checkpointLockDelay(d *lockDelay, remainingMillis int64) {
 	changed := *d
 	changed.remainingMillis = remainingMillis
 	l := s.mutableLockSameIndex(d.name)
+	if d == l.barrier {
+		s.setBarrier(l, &changed)
+		return
+	}
 	l.lockDelays = slices.Clone(l.lockDelays)
 	l.lockDelays[slices.Index(l.lockDelays, d)] = &changed
 	s.derived.lockDelays.Set(&changed)

@@ -209,7 +209,7 @@ func (s *State) removePendingTransaction(l *lease, t *transaction) {
 // isLocallyBlocked reports whether a lock is in this group and cannot be reserved now.
 func (s *State) isLocallyBlocked(w requestedLock) bool {
 	l := s.lockRecord(w.lock)
-	return l != nil && (w.needsGrant && !l.canGrantNow(w) || !w.needsGrant && l.intent != nil)
+	return l != nil && (w.needsGrant && !l.canGrantNow(w) || !w.needsGrant && l.isReserved())
 }
 
 // joinTransaction adds an attempt to a pending transaction for the same locks. One that does not wait

@@ -184,6 +184,9 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 		if l := s.lockRecord(w.lock); l != nil && l.intent != nil && (!w.needsGrant || l.intent.lease == a.id) {
 			return refuseReserved(l.intent)
 		}
+		if l := s.lockRecord(w.lock); !w.needsGrant && l.barrier != nil {
+			return refuseReservedLock(l) // an intent on a held lock would delay the forced release too
+		}
 	}
 	if full := s.refuseIfFull(); full != nil && a.missingCount > 0 {
 		return full
@@ -268,24 +271,24 @@ func (s *State) refuseBlocked(blocked []lockName) *leasepb.Result {
 			return refuseReserved(x)
 		}
 	}
-	var reserved *intent
+	var reserved *lockRecord
 	for _, w := range s.scratch.requestedLocks {
 		if !slices.Contains(blocked, w.lock) {
 			continue
 		}
 		l := s.lockRecord(w.lock)
-		if l.intent == nil || !l.withoutIntent().canGrantNow(w) {
+		if !l.isReserved() || !l.withoutIntent().canGrantNow(w) {
 			return refuseHeld(blocked)
 		}
-		reserved = l.intent
+		reserved = l
 	}
-	return refuseReserved(reserved)
+	return refuseReservedLock(reserved)
 }
 
-// withoutIntent returns a copy of the lock that has no intent, only for reading.
+// withoutIntent returns a copy of the lock that has no intent and no barrier, only for reading.
 func (l *lockRecord) withoutIntent() *lockRecord {
 	without := *l
-	without.intent = nil
+	without.intent, without.barrier = nil, nil
 	return &without
 }
 

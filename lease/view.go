@@ -53,7 +53,7 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 		LastToken:   l.lastToken,
 		Index:       s.LockIndex(l.name.namespace, l.name.lock),
 		InLockDelay: len(l.lockDelays) > 0,
-		Reserved:    l.intent != nil && !l.intent.alreadyHeld,
+		Reserved:    l.intent != nil && !l.intent.alreadyHeld || l.barrier != nil,
 
 		HoldersCount: int64(l.holders.len()),
 		Permits:      int64(l.usedPermits),

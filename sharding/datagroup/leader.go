@@ -132,7 +132,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	return l.waiting.enqueueRequest(now, cmd, o)
 }
 
-// blockOnIntent delays a command that met an intent until the transaction ends, if the
+// blockOnIntent delays a command that met an intent or a barrier until that is gone, if the
 // command's sender wants to wait for that.
 func (l *shardLeader) blockOnIntent(now time.Duration, cmd *leasepb.Command, r *leasepb.Result) any {
 	if !routing.WaitsForTransaction(cmd) {
@@ -145,6 +145,9 @@ func (l *shardLeader) blockOnIntent(now time.Duration, cmd *leasepb.Command, r *
 	}
 	if asks != nil {
 		h.reservedResult = &leasepb.Result{Code: leasepb.Code_RESERVED, Detail: r.Detail, BlockingLocks: l.reservedLocks(now, asks)}
+	}
+	if r.Transaction == nil {
+		return l.participant.barrierWaits.blockRequest(l, r.BlockingLocks[0], h)
 	}
 	return l.participant.blockRequest(now, lease.TransactionIDOf(r.Transaction), lease.IDFromBytes(r.Lease), h, cmd.GetForceRelease() != nil || cmd.GetRelease() != nil)
 }

@@ -59,6 +59,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.checkpoints.proposeCheckpoints()
 	l.checkpointPromises()
 	l.participant.resolveDueIntents()
+	l.participant.barrierWaits.answerRequests(l)
 	l.answerWoken()
 	l.runDueTasks()
 	l.coordinator.proposeAcks()
@@ -224,7 +225,7 @@ func (l *shardLeader) continueCommand(cmd *leasepb.Command, part *leasepb.Result
 	again := lease.RemainingCommand(cmd, part)
 	again.Term = l.term
 	if len(part.UnnotedLosses) > 0 && part.LastToken == 0 {
-		// A forced release begins again for each new holder with a remote lease. The time limit of
+		// Without a barrier, a forced release begins again for each new remote holder. The time limit of
 		// the request bounds the rounds. The first round always ends with its entry, because its
 		// holders are told already.
 		d.OnAbandon = func() {
@@ -405,6 +406,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	for _, next := range []time.Duration{l.participant.nextResolveAt, l.participant.idleLeases.removalAt, l.coordinator.attemptWakeAt} {
 		at = consensus.EarlierTime(at, next)
 	}
+	at = consensus.EarlierTime(at, l.participant.barrierWaits.nextDeadline())
 	for i := range l.delayedTasks {
 		at = consensus.EarlierTime(at, l.delayedTasks[i].dueAt)
 	}

@@ -194,11 +194,12 @@ func TestForcedReleaseIsNotedByTheHomeGroup(t *testing.T) {
 }
 
 // S6: a forced release takes effect in the entry that releases, also for the holders that have come
-// while home groups were told. It ends when its sender gives up.
+// while home groups were told and the barrier had expired. It ends when its sender gives up.
 func TestForcedReleaseTakesHoldersThatComeMeanwhile(t *testing.T) {
 	for _, givesUp := range []bool{false, true} {
 		h := newHomeRig(t)
 		share := func(n byte) {
+			h.pass(5 * time.Second)
 			cmd := h.preparing(n, 5, "x", 0, false)
 			cmd.GetPrepare().Acquire.Locks[0].Mode = leasepb.Mode_MODE_SHARED
 			h.finish(n, 5, "x", h.do(cmd).result.Grants[0].Token)

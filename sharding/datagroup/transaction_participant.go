@@ -42,6 +42,7 @@ type participant struct {
 	dueResolvers           *btree.BTreeG[*intentResolver]
 	nextResolveAt          time.Duration // when resolveDueIntents runs next; 0: not scheduled
 	blockedReads           []*blockedRead
+	barrierWaits           barrierWaits
 	unusedRemoteNamespaces []lease.EmptyRemoteLease // to be reported to the home groups
 	idleLeases             idleLeases
 }
@@ -246,7 +247,7 @@ func (p *participant) queryStatus(now time.Duration, w *intentResolver) {
 
 // statusQueryInterval returns the time between two status queries for a pending transaction.
 func (p *participant) statusQueryInterval(w *intentResolver) time.Duration {
-	if _, intents := p.leader.shard.State.RemoteLease(w.leaseID, ""); slices.ContainsFunc(intents, func(x lease.Intent) bool { return x.Transaction == w.transactionID }) {
+	if p.leader.shard.State.HasIntents(w.transactionID, w.leaseID) {
 		return statusQueryDelay
 	}
 	return queuedQueryInterval

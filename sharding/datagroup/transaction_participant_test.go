@@ -312,6 +312,10 @@ func TestR4ForceReleaseHasHomeAbort(t *testing.T) {
 	if forced.err != routing.ErrSettled {
 		t.Fatalf("answered %+v", forced)
 	}
+	if next := h.prepare(1, 6, "x", 0, false); next.code() != leasepb.Code_RESERVED {
+		t.Fatalf("a new intent gets ahead of the retry: %+v", next) // R24
+	}
+	h.do(force)
 	h.reserves(1, 6, "x")
 	h.do(force)
 	h.expect("query, abort")
