@@ -117,6 +117,8 @@ func operationOf(cmd *leasepb.Command) operation {
 		return register{op.Register}
 	case *leasepb.Command_ForgetLostLocks:
 		return forgetLostLocks{op.ForgetLostLocks}
+	case *leasepb.Command_TrimRegistrations:
+		return trimRegistrations{op.TrimRegistrations}
 	case *leasepb.Command_RemoveIdleLeases:
 		return removeIdleLeases{op.RemoveIdleLeases}
 	}

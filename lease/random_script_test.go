@@ -117,7 +117,7 @@ func runRandomScript(t *testing.T, seed uint64) (ok bool) {
 		case 16:
 			line = fmt.Sprintf("acquire %s %s direct=%d%s", lockText(), remote, max(1, number-r.IntN(3)), wait)
 		case 17:
-			line = "idle jobs " + remote
+			line = pick("idle", "trim") + " jobs " + remote
 		case 18, 19:
 			step := pick("begin", "begin", "part in=jobs", "part in=jobs,far", "forget")
 			line = fmt.Sprintf("release-all %s%s step=%s number=%d key=k%d",

@@ -36,6 +36,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 //	finish commit|abort NUMBER NAMESPACE LEASE [locks=LOCK:TOKEN,...] [decision=N]
 //	finished NUMBER NAMESPACE,... LEASE   empty NAMESPACE LEASE decision=N
 //	idle NAMESPACE LEASE                  drop NAMESPACE LEASE [expired] [delay=0s] [reason=TEXT]
+//	trim NAMESPACE LEASE [decision=N]
 //	dropped NAMESPACE LEASE [locks=LOCK:TOKEN,...]
 //	lost NAMESPACE,... [delay=0s]         own all|none|NAMESPACE,...
 //	lock LOCK                             lease LEASE
@@ -332,6 +333,9 @@ func (s *script) watchTokens(e Event) {
 
 func (s *script) result(r *leasepb.Result) string {
 	text := strings.ToLower(r.Code.String()) + registrationText(r)
+	for _, d := range r.Trimmed {
+		text += fmt.Sprintf(" trimmed=%s:%d", d.Namespace, d.DecisionNumber)
+	}
 	if len(r.Grants) > 0 {
 		text += " granted=(" + s.grants(r.Grants) + ")"
 	}
@@ -837,6 +841,10 @@ func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 		cmd.Op = &leasepb.Command_RemoteLeasesEmpty{RemoteLeasesEmpty: &leasepb.RemoteLeasesEmpty{Leases: []*leasepb.EmptyRemoteLease{{
 			Lease: id[:], Namespace: c.arg(0), DecisionNumber: c.number("decision", 0),
 		}}}}
+	case "trim":
+		listed := &leasepb.EmptyRemoteLease{Lease: id[:], Namespace: c.arg(0), DecisionNumber: c.number("decision", 0)}
+		trim := &leasepb.TrimRegistrations{Leases: []*leasepb.EmptyRemoteLease{listed}}
+		cmd.Op = &leasepb.Command_TrimRegistrations{TrimRegistrations: trim}
 	case "idle":
 		cmd.Term = c.number("term", 1)
 		cmd.Op = &leasepb.Command_RemoveIdleLeases{RemoveIdleLeases: &leasepb.RemoveIdleLeases{Leases: []*leasepb.EmptyRemoteLease{{Lease: id[:], Namespace: c.arg(0)}}}}

@@ -605,6 +605,7 @@ type Command struct {
 	//	*Command_RemoveIdleLeases
 	//	*Command_Register
 	//	*Command_ForgetLostLocks
+	//	*Command_TrimRegistrations
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -989,6 +990,15 @@ func (x *Command) GetForgetLostLocks() *ForgetLostLocks {
 	return nil
 }
 
+func (x *Command) GetTrimRegistrations() *TrimRegistrations {
+	if x != nil {
+		if x, ok := x.Op.(*Command_TrimRegistrations); ok {
+			return x.TrimRegistrations
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1117,6 +1127,10 @@ type Command_ForgetLostLocks struct {
 	ForgetLostLocks *ForgetLostLocks `protobuf:"bytes,39,opt,name=forget_lost_locks,json=forgetLostLocks,proto3,oneof"` // since format 6
 }
 
+type Command_TrimRegistrations struct {
+	TrimRegistrations *TrimRegistrations `protobuf:"bytes,55,opt,name=trim_registrations,json=trimRegistrations,proto3,oneof"` // since format 6
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1178,6 +1192,8 @@ func (*Command_RemoveIdleLeases) isCommand_Op() {}
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_ForgetLostLocks) isCommand_Op() {}
+
+func (*Command_TrimRegistrations) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -3348,6 +3364,53 @@ func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
 	return nil
 }
 
+// TrimRegistrations removes the registrations of those named leases that have no holder, queue entry or intent
+// in the namespace, and voids their tickets. It skips namespaces of other groups, and reports nothing to the home
+// groups, which get the result.
+type TrimRegistrations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leases        []*EmptyRemoteLease    `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimRegistrations) Reset() {
+	*x = TrimRegistrations{}
+	mi := &file_lease_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimRegistrations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimRegistrations) ProtoMessage() {}
+
+func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
+func (*TrimRegistrations) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
 // Cancel ends a waiting attempt, because its wait is over, or its client or serving
 // process is gone. It needs the term of a leader, unless the client is gone. Other
 // attempts of the lease for the same locks continue. Cancel applies to the named send of
@@ -3380,7 +3443,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3455,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3468,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -3479,7 +3542,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3554,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3567,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -3548,7 +3611,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3623,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3636,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -3609,7 +3672,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3621,7 +3684,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3634,7 +3697,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -3663,7 +3726,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3738,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3751,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3737,7 +3800,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +3812,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +3825,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3817,7 +3880,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3829,7 +3892,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3842,7 +3905,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3862,7 +3925,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3874,7 +3937,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3887,7 +3950,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3907,7 +3970,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3919,7 +3982,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +3995,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -3964,7 +4027,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3976,7 +4039,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3989,7 +4052,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -4038,7 +4101,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4113,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4126,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -4091,7 +4154,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4103,7 +4166,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4116,7 +4179,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4143,7 +4206,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4155,7 +4218,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4168,7 +4231,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4195,7 +4258,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4270,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4283,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4247,7 +4310,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +4322,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +4335,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -4293,7 +4356,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4305,7 +4368,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4318,7 +4381,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4352,7 +4415,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4364,7 +4427,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4377,7 +4440,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4393,7 +4456,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4468,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4481,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4445,7 +4508,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4457,7 +4520,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4470,7 +4533,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4497,7 +4560,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4572,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4585,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Import) GetMove() *Move {
@@ -4572,7 +4635,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4584,7 +4647,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4597,7 +4660,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4631,7 +4694,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4643,7 +4706,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4656,7 +4719,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4676,7 +4739,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +4751,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +4764,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4721,7 +4784,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4733,7 +4796,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4746,7 +4809,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4798,8 +4861,9 @@ type Result struct {
 	// NoteLostLocks: the lock-delay with which the forced release must continue (R14).
 	LockDelayMs int64 `protobuf:"varint,31,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	// Steps of a release: the number of the release, or that a release without steps has stored the key.
-	ReleaseNumber      uint64 `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
-	HasKeyWithoutSteps bool   `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
+	ReleaseNumber      uint64              `protobuf:"varint,32,opt,name=release_number,json=releaseNumber,proto3" json:"release_number,omitempty"`
+	HasKeyWithoutSteps bool                `protobuf:"varint,33,opt,name=has_key_without_steps,json=hasKeyWithoutSteps,proto3" json:"has_key_without_steps,omitempty"`
+	Trimmed            []*EmptyRemoteLease `protobuf:"bytes,45,rep,name=trimmed,proto3" json:"trimmed,omitempty"` // TrimRegistrations: the items of the command that were idle
 	// Acquire: the record that this grant has created for its Idempotency-Key; absent for a replay. Since format 6.
 	NewKey        *RememberedKeyRef `protobuf:"bytes,50,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
 	WaitCancelled bool              `protobuf:"varint,51,opt,name=wait_cancelled,json=waitCancelled,proto3" json:"wait_cancelled,omitempty"` // LOCK_HELD: the wait was cancelled before it was over
@@ -4819,7 +4883,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +4895,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +4908,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Result) GetCode() Code {
@@ -5064,6 +5128,13 @@ func (x *Result) GetHasKeyWithoutSteps() bool {
 	return false
 }
 
+func (x *Result) GetTrimmed() []*EmptyRemoteLease {
+	if x != nil {
+		return x.Trimmed
+	}
+	return nil
+}
+
 func (x *Result) GetNewKey() *RememberedKeyRef {
 	if x != nil {
 		return x.NewKey
@@ -5130,7 +5201,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5142,7 +5213,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5155,7 +5226,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -5232,7 +5303,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5244,7 +5315,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5257,7 +5328,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -5348,7 +5419,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5360,7 +5431,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5373,7 +5444,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5468,7 +5539,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5480,7 +5551,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5493,7 +5564,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -5658,7 +5729,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5670,7 +5741,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5683,7 +5754,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5804,7 +5875,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5816,7 +5887,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5829,7 +5900,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5912,7 +5983,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xa6\x12\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xfa\x12\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -5956,7 +6027,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x11checkpoint_timers\x18$ \x01(\v2 .lockd.lease.v1.CheckpointTimersH\x00R\x10checkpointTimers\x12P\n" +
 	"\x12remove_idle_leases\x18% \x01(\v2 .lockd.lease.v1.RemoveIdleLeasesH\x00R\x10removeIdleLeases\x126\n" +
 	"\bregister\x18& \x01(\v2\x18.lockd.lease.v1.RegisterH\x00R\bregister\x12M\n" +
-	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocksB\x04\n" +
+	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocks\x12R\n" +
+	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrationsB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -6130,6 +6202,8 @@ const file_lease_proto_rawDesc = "" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
 	"\x0fdecision_number\x18\x03 \x01(\x04R\x0edecisionNumber\"L\n" +
 	"\x10RemoveIdleLeases\x128\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"M\n" +
+	"\x11TrimRegistrations\x128\n" +
 	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"\xe1\x02\n" +
 	"\x06Cancel\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12+\n" +
@@ -6229,7 +6303,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xe2\v\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x9e\f\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -6267,7 +6341,8 @@ const file_lease_proto_rawDesc = "" +
 	"notedToken\x12\"\n" +
 	"\rlock_delay_ms\x18\x1f \x01(\x03R\vlockDelayMs\x12%\n" +
 	"\x0erelease_number\x18  \x01(\x04R\rreleaseNumber\x121\n" +
-	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\x129\n" +
+	"\x15has_key_without_steps\x18! \x01(\bR\x12hasKeyWithoutSteps\x12:\n" +
+	"\atrimmed\x18- \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\atrimmed\x129\n" +
 	"\anew_key\x182 \x01(\v2 .lockd.lease.v1.RememberedKeyRefR\x06newKey\x12%\n" +
 	"\x0ewait_cancelled\x183 \x01(\bR\rwaitCancelled\x12\x16\n" +
 	"\x06ticket\x18\" \x01(\x04R\x06ticket\x12@\n" +
@@ -6435,7 +6510,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
@@ -6478,37 +6553,38 @@ var file_lease_proto_goTypes = []any{
 	(*RemoteLeasesEmpty)(nil),     // 38: lockd.lease.v1.RemoteLeasesEmpty
 	(*EmptyRemoteLease)(nil),      // 39: lockd.lease.v1.EmptyRemoteLease
 	(*RemoveIdleLeases)(nil),      // 40: lockd.lease.v1.RemoveIdleLeases
-	(*Cancel)(nil),                // 41: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 42: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 43: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 44: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 45: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 46: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 47: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 48: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 49: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 50: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 51: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 52: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 53: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 54: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 55: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 56: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 57: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 58: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 59: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 60: lockd.lease.v1.Import
-	(*Activate)(nil),              // 61: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 62: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 63: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 64: lockd.lease.v1.Discard
-	(*Result)(nil),                // 65: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 66: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 67: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 68: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 69: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 70: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 71: lockd.lease.v1.Event
+	(*TrimRegistrations)(nil),     // 41: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 42: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 43: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 44: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 45: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 46: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 47: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 48: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 49: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 50: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 51: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 52: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 53: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 54: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 55: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 56: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 57: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 58: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 59: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 60: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 61: lockd.lease.v1.Import
+	(*Activate)(nil),              // 62: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 63: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 64: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 65: lockd.lease.v1.Discard
+	(*Result)(nil),                // 66: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 67: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 68: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 69: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 70: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 71: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 72: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	10,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -6518,12 +6594,12 @@ var file_lease_proto_depIdxs = []int32{
 	16,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	19,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
 	25,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	41,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	42,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	46,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	47,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	48,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	55,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	42,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	43,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	47,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	48,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	49,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	56,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
 	27,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
 	29,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
 	32,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
@@ -6531,107 +6607,110 @@ var file_lease_proto_depIdxs = []int32{
 	35,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
 	36,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
 	38,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	59,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	60,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	61,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	62,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	63,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	64,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	57,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	43,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	44,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	60,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	61,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	62,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	63,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	64,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	65,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	58,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	44,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	45,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	14,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	50,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	51,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
 	40,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
 	21,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
 	23,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	12,  // 34: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	12,  // 35: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	7,   // 36: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	15,  // 37: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 38: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	15,  // 39: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	17,  // 40: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	18,  // 41: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	7,   // 42: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	22,  // 43: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	20,  // 44: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	10,  // 45: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	66,  // 46: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	24,  // 47: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	1,   // 48: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	26,  // 49: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	19,  // 50: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	26,  // 51: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	2,   // 52: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	28,  // 53: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	5,   // 54: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	8,   // 55: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	30,  // 56: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	3,   // 57: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	26,  // 58: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	26,  // 59: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	28,  // 60: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	18,  // 61: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	34,  // 62: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	37,  // 63: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	66,  // 64: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	39,  // 65: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	39,  // 66: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	8,   // 67: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	18,  // 68: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	4,   // 69: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	56,  // 70: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	45,  // 71: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	8,   // 72: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	8,   // 73: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	49,  // 74: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	8,   // 75: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	53,  // 76: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	54,  // 77: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	52,  // 78: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	31,  // 79: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	51,  // 80: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	56,  // 81: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	49,  // 82: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	56,  // 83: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	12,  // 84: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	58,  // 85: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	58,  // 86: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	58,  // 87: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	58,  // 88: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	58,  // 89: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	58,  // 90: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	5,   // 91: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	66,  // 92: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	66,  // 93: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	8,   // 94: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	8,   // 95: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	18,  // 96: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	26,  // 97: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	69,  // 98: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	45,  // 99: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	56,  // 100: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	22,  // 101: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 102: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 103: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 104: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 105: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 106: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 107: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	67,  // 108: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	68,  // 109: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	68,  // 110: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	7,   // 111: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	66,  // 112: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	66,  // 113: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	6,   // 114: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 115: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	116, // [116:116] is the sub-list for method output_type
-	116, // [116:116] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	41,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	12,  // 35: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	12,  // 36: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	7,   // 37: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	15,  // 38: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 39: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	15,  // 40: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	17,  // 41: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	18,  // 42: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	7,   // 43: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	22,  // 44: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	20,  // 45: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	10,  // 46: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	67,  // 47: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	24,  // 48: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	1,   // 49: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	26,  // 50: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	19,  // 51: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	26,  // 52: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	2,   // 53: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	28,  // 54: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	5,   // 55: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	8,   // 56: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	30,  // 57: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	3,   // 58: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	26,  // 59: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	26,  // 60: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	28,  // 61: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	18,  // 62: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	34,  // 63: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	37,  // 64: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	67,  // 65: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	39,  // 66: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	39,  // 67: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	39,  // 68: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	8,   // 69: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	18,  // 70: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	4,   // 71: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	57,  // 72: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	46,  // 73: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	8,   // 74: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	8,   // 75: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	50,  // 76: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	8,   // 77: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	54,  // 78: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	55,  // 79: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	53,  // 80: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	31,  // 81: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	52,  // 82: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	57,  // 83: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	50,  // 84: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	57,  // 85: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	12,  // 86: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	59,  // 87: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	59,  // 88: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	59,  // 89: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	59,  // 90: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	59,  // 91: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	59,  // 92: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	5,   // 93: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	67,  // 94: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	67,  // 95: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	8,   // 96: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	8,   // 97: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	18,  // 98: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	26,  // 99: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	70,  // 100: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	46,  // 101: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	39,  // 102: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	57,  // 103: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	22,  // 104: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	0,   // 105: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 106: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 107: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 108: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	7,   // 109: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 110: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	68,  // 111: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	69,  // 112: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	69,  // 113: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	7,   // 114: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	67,  // 115: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	67,  // 116: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	6,   // 117: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 118: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	119, // [119:119] is the sub-list for method output_type
+	119, // [119:119] is the sub-list for method input_type
+	119, // [119:119] is the sub-list for extension type_name
+	119, // [119:119] is the sub-list for extension extendee
+	0,   // [0:119] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -6671,18 +6750,19 @@ func file_lease_proto_init() {
 		(*Command_RemoveIdleLeases)(nil),
 		(*Command_Register)(nil),
 		(*Command_ForgetLostLocks)(nil),
+		(*Command_TrimRegistrations)(nil),
 	}
-	file_lease_proto_msgTypes[35].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[39].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[60].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[63].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[36].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[40].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[61].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[64].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   65,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -150,9 +150,11 @@ func TestR13DirectAcquireOfAClientThatLeft(t *testing.T) {
 	h.expectNothingLeft()
 }
 
-// R11: a group keeps a remote lease for a while after its last lock there, and then tells the home group.
+// R11: before home groups trim, a group keeps a remote lease for a while after its last lock there, and then tells
+// the home group.
 func TestR11IdleLeasesAreRemoved(t *testing.T) {
 	h := newHomeRig(t)
+	h.startAgainWithFormat(lease.RegistrationFormat - 1)
 	prepare := h.preparing(1, 5, "x", 0, false)
 	prepare.GetPrepare().LeaseStays = true
 	h.finish(1, 5, "x", h.do(prepare).result.Grants[0].Token)

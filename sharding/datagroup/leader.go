@@ -31,6 +31,7 @@ type shardLeader struct {
 
 	coordinator     coordinator
 	participant     participant
+	trimmer         trimmer
 	checkpoints     leaderCheckpoints
 	blockingLocks   []*leasepb.LockView // locks that blocked the transaction which this entry ends
 	delayedTasks    []delayedTask
@@ -55,6 +56,7 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l.lockChanges.all = s.requests.Now()
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
 	l.waiting = newWaitingRequests(l)
+	l.trimmer.leader = l
 	l.waiting.adoptWaitingAttempts(now)
 	return l
 }
@@ -107,7 +109,9 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	l.wakeChanged(cmd, o)
 	l.lockChanges.noteEntry(l.shard.requests.Now(), cmd, o) // now can be older than the commit
 	l.participant.unusedRemoteNamespaces = append(l.participant.unusedRemoteNamespaces, o.EmptyRemoteLeases...)
-	l.participant.idleLeases.noteIdle(now, o.IdleRemoteLeases)
+	if l.shard.State.Format() < lease.RegistrationFormat { // later, the home groups trim
+		l.participant.idleLeases.noteIdle(now, o.IdleRemoteLeases)
+	}
 	switch o.Result.Code {
 	case leasepb.Code_RELEASE_PENDING:
 		d := l.newPromise(routing.ErrLeaderChanged) // the lease has ended; the next leader completes the termination

@@ -65,6 +65,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.coordinator.proposeAcks()
 	l.reportUnusedNamespaces()
 	l.participant.idleLeases.proposeRemoval(l)
+	l.trimmer.sendNextPage()
 	proposals, l.proposals = l.proposals, nil
 	return proposals, l.nextWakeup()
 }
@@ -105,27 +106,6 @@ func (l *shardLeader) runDueTasks() {
 		}
 	}
 	l.coordinator.wakeAttempts()
-}
-
-// reportUnusedNamespaces tells home groups in which namespaces their leases have no locks
-// any more (R11). A one-shot lease can then end with its last lock. A lost report is not
-// repeated: the namespace stays listed until the lease ends.
-func (l *shardLeader) reportUnusedNamespaces() {
-	unreported := l.participant.unusedRemoteNamespaces
-	l.participant.unusedRemoteNamespaces = nil
-	for len(unreported) > 0 {
-		home := unreported[0].Lease.HomeHash()
-		cmd := &leasepb.RemoteLeasesEmpty{}
-		unreported = slices.DeleteFunc(unreported, func(d lease.EmptyRemoteLease) bool {
-			if d.Lease.HomeHash() != home || len(cmd.Leases) == maxAcksPerEntry {
-				return false
-			}
-			cmd.Leases = append(cmd.Leases, &leasepb.EmptyRemoteLease{Lease: d.Lease[:], Namespace: d.Namespace, DecisionNumber: d.DecisionNumber})
-			return true
-		})
-		sendMessage(l, home, routing.Message{Command: &leasepb.Command{AtUnixMs: l.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_RemoteLeasesEmpty{RemoteLeasesEmpty: cmd}}},
-			routing.GoneWithin, func(time.Duration, *leasepb.Result, error) {})
-	}
 }
 
 // claimInitialRanges proposes a ClaimInitialRanges command. The first one gives a new group the ranges
@@ -407,6 +387,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 		at = consensus.EarlierTime(at, next)
 	}
 	at = consensus.EarlierTime(at, l.participant.barrierWaits.nextDeadline())
+	at = consensus.EarlierTime(at, l.trimmer.dueAt)
 	for i := range l.delayedTasks {
 		at = consensus.EarlierTime(at, l.delayedTasks[i].dueAt)
 	}

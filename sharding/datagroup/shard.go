@@ -227,6 +227,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		return s.leader.confirmLease(now, q)
 	case *shardpb.TransactionQuery:
 		return s.leader.coordinator.answerStatusQuery(q)
+	case *shardpb.IdleLeasesQuery:
+		return s.leader.trimRegistrations(q)
 	case *shardpb.RemoteLeaseQuery:
 		return s.readRemoteLease(now, q)
 	case *shardpb.TransactionsQuery:

@@ -696,7 +696,7 @@ func TestR22EndIsAnsweredAfterTheLastDrop(t *testing.T) {
 // R22, R14: after an expiry, the other groups get the lock-delay too.
 func TestR22ExpiryIsSentWithItsLockDelay(t *testing.T) {
 	h := newHomeRig(t)
-	h.create(1, 10*time.Second, 3*time.Second)
+	h.create(1, 5*time.Second, 3*time.Second)
 	h.begin(1, 0, "a/x", "z/x")
 	for _, e := range h.expect("try a", "try z") {
 		h.votes(e, 7)
@@ -704,7 +704,7 @@ func TestR22ExpiryIsSentWithItsLockDelay(t *testing.T) {
 	for _, e := range h.expect("commit a", "commit z") {
 		h.answer(e, &leasepb.Result{})
 	}
-	h.pass(11 * time.Second)
+	h.pass(6 * time.Second)
 	for _, e := range h.expect("drop a", "drop z") {
 		if op := e.command.GetDropRemoteLease(); !op.Expired || op.LockDelayMs != 3000 {
 			t.Errorf("sent %v", op)

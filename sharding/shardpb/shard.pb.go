@@ -486,6 +486,7 @@ type Request struct {
 	//	*Request_Acquire
 	//	*Request_FullNotice
 	//	*Request_ConfirmLease
+	//	*Request_IdleLeases
 	//	*Request_Checkpoint
 	Ask           isRequest_Ask `protobuf_oneof:"ask"`
 	unknownFields protoimpl.UnknownFields
@@ -777,6 +778,15 @@ func (x *Request) GetConfirmLease() *ConfirmLeaseQuery {
 	return nil
 }
 
+func (x *Request) GetIdleLeases() *IdleLeasesQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_IdleLeases); ok {
+			return x.IdleLeases
+		}
+	}
+	return nil
+}
+
 func (x *Request) GetCheckpoint() *CheckpointQuery {
 	if x != nil {
 		if x, ok := x.Ask.(*Request_Checkpoint); ok {
@@ -895,6 +905,10 @@ type Request_ConfirmLease struct {
 	ConfirmLease *ConfirmLeaseQuery `protobuf:"bytes,28,opt,name=confirm_lease,json=confirmLease,proto3,oneof"` // since format 6
 }
 
+type Request_IdleLeases struct {
+	IdleLeases *IdleLeasesQuery `protobuf:"bytes,31,opt,name=idle_leases,json=idleLeases,proto3,oneof"` // since format 6
+}
+
 type Request_Checkpoint struct {
 	Checkpoint *CheckpointQuery `protobuf:"bytes,35,opt,name=checkpoint,proto3,oneof"` // since format 6
 }
@@ -950,6 +964,8 @@ func (*Request_Acquire) isRequest_Ask() {}
 func (*Request_FullNotice) isRequest_Ask() {}
 
 func (*Request_ConfirmLease) isRequest_Ask() {}
+
+func (*Request_IdleLeases) isRequest_Ask() {}
 
 func (*Request_Checkpoint) isRequest_Ask() {}
 
@@ -1056,6 +1072,52 @@ func (x *ConfirmLeaseQuery) GetGrants() []*leasepb.Grant {
 	return nil
 }
 
+// IdleLeasesQuery names namespaces that leases of the sender's group list, with their numbers. The receiver removes
+// the registrations that are idle, and answers with the Result of TrimRegistrations (R11).
+type IdleLeasesQuery struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Leases        []*leasepb.EmptyRemoteLease `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdleLeasesQuery) Reset() {
+	*x = IdleLeasesQuery{}
+	mi := &file_shard_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdleLeasesQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdleLeasesQuery) ProtoMessage() {}
+
+func (x *IdleLeasesQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdleLeasesQuery.ProtoReflect.Descriptor instead.
+func (*IdleLeasesQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *IdleLeasesQuery) GetLeases() []*leasepb.EmptyRemoteLease {
+	if x != nil {
+		return x.Leases
+	}
+	return nil
+}
+
 // FullNotice says that the sender has used up its memory budget. Every node takes it, and
 // responds with an empty Adopted. Nodes of earlier versions refuse it.
 type FullNotice struct {
@@ -1068,7 +1130,7 @@ type FullNotice struct {
 
 func (x *FullNotice) Reset() {
 	*x = FullNotice{}
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1142,7 @@ func (x *FullNotice) String() string {
 func (*FullNotice) ProtoMessage() {}
 
 func (x *FullNotice) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[3]
+	mi := &file_shard_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1155,7 @@ func (x *FullNotice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FullNotice.ProtoReflect.Descriptor instead.
 func (*FullNotice) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{3}
+	return file_shard_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FullNotice) GetGroupBytes() int64 {
@@ -1113,7 +1175,7 @@ type AdoptedQuery struct {
 
 func (x *AdoptedQuery) Reset() {
 	*x = AdoptedQuery{}
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1125,7 +1187,7 @@ func (x *AdoptedQuery) String() string {
 func (*AdoptedQuery) ProtoMessage() {}
 
 func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[4]
+	mi := &file_shard_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1138,7 +1200,7 @@ func (x *AdoptedQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptedQuery.ProtoReflect.Descriptor instead.
 func (*AdoptedQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{4}
+	return file_shard_proto_rawDescGZIP(), []int{5}
 }
 
 type Adopted struct {
@@ -1151,7 +1213,7 @@ type Adopted struct {
 
 func (x *Adopted) Reset() {
 	*x = Adopted{}
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1225,7 @@ func (x *Adopted) String() string {
 func (*Adopted) ProtoMessage() {}
 
 func (x *Adopted) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[5]
+	mi := &file_shard_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1238,7 @@ func (x *Adopted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopted.ProtoReflect.Descriptor instead.
 func (*Adopted) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{5}
+	return file_shard_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Adopted) GetIndex() uint64 {
@@ -1211,7 +1273,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1285,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[6]
+	mi := &file_shard_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1298,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{6}
+	return file_shard_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -1301,7 +1363,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1313,7 +1375,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[7]
+	mi := &file_shard_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1326,7 +1388,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{7}
+	return file_shard_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -1359,7 +1421,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1433,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[8]
+	mi := &file_shard_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1446,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{8}
+	return file_shard_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -1405,7 +1467,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1479,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1430,7 +1492,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -1460,7 +1522,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1472,7 +1534,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1485,7 +1547,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -1536,7 +1598,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1610,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1623,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -1605,7 +1667,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1679,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1692,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -1665,7 +1727,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1739,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1752,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -1716,7 +1778,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +1790,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +1803,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -1756,7 +1818,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1830,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1843,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -1807,7 +1869,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1819,7 +1881,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1832,7 +1894,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 type NamespacesQuery struct {
@@ -1845,7 +1907,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1919,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +1932,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -1915,7 +1977,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1927,7 +1989,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1940,7 +2002,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -2221,7 +2283,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2233,7 +2295,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2246,7 +2308,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -2282,7 +2344,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2356,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2369,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -2351,7 +2413,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2425,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2438,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -2416,7 +2478,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2490,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2503,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -2514,7 +2576,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2588,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2601,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -2596,7 +2658,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2670,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2683,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -2655,7 +2717,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2667,7 +2729,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2680,7 +2742,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -2704,7 +2766,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2716,7 +2778,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2729,7 +2791,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -2783,7 +2845,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2857,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2870,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -2862,7 +2924,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +2936,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +2949,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -2907,7 +2969,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2919,7 +2981,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2932,7 +2994,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -2957,7 +3019,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +3031,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +3044,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -3054,7 +3116,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3128,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3141,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -3412,7 +3474,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3486,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3499,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -3484,7 +3546,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3558,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3509,7 +3571,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -3573,7 +3635,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3647,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3660,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -3646,7 +3708,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3658,7 +3720,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3671,7 +3733,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -3780,7 +3842,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3792,7 +3854,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3805,7 +3867,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -3856,7 +3918,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3930,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +3943,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -3917,7 +3979,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3929,7 +3991,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3942,7 +4004,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -3975,7 +4037,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3987,7 +4049,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4000,7 +4062,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -4050,7 +4112,7 @@ type CheckpointCountdowns struct {
 
 func (x *CheckpointCountdowns) Reset() {
 	*x = CheckpointCountdowns{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4062,7 +4124,7 @@ func (x *CheckpointCountdowns) String() string {
 func (*CheckpointCountdowns) ProtoMessage() {}
 
 func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4075,7 +4137,7 @@ func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
 func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
@@ -4107,7 +4169,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4181,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4194,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -4173,7 +4235,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4247,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4260,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -4220,7 +4282,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4294,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4307,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Access) GetSecured() bool {
@@ -4283,7 +4345,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4357,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4370,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AccessToken) GetId() string {
@@ -4364,7 +4426,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4438,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4451,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -4423,7 +4485,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +4497,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +4510,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -4511,7 +4573,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4523,7 +4585,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4536,7 +4598,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -4566,7 +4628,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4640,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4653,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -4646,7 +4708,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4658,7 +4720,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4671,7 +4733,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -4759,7 +4821,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4833,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4846,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Node) GetId() uint64 {
@@ -4892,7 +4954,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4904,7 +4966,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +4979,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -4961,7 +5023,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5035,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5048,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -5022,7 +5084,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5034,7 +5096,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5047,7 +5109,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -5075,7 +5137,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5087,7 +5149,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5100,7 +5162,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -5135,7 +5197,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5147,7 +5209,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5160,7 +5222,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -5187,7 +5249,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5261,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5212,7 +5274,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -5259,7 +5321,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5333,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5346,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Change) GetId() uint64 {
@@ -5465,7 +5527,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5477,7 +5539,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5490,7 +5552,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -5513,7 +5575,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5587,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5600,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -5579,7 +5641,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5653,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5666,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -5625,7 +5687,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5637,7 +5699,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5650,7 +5712,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -5677,7 +5739,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5689,7 +5751,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5702,7 +5764,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -5730,7 +5792,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5742,7 +5804,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5755,7 +5817,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5830,7 +5892,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5842,7 +5904,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5855,7 +5917,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -5880,7 +5942,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +5954,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +5967,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -5954,7 +6016,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5966,7 +6028,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5979,7 +6041,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -6031,7 +6093,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6043,7 +6105,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6056,7 +6118,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -6256,7 +6318,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6330,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6343,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -6335,7 +6397,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6409,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6422,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 type Changes struct {
@@ -6376,7 +6438,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6388,7 +6450,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6401,7 +6463,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -6451,7 +6513,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6463,7 +6525,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6476,7 +6538,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -6513,7 +6575,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6525,7 +6587,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6538,7 +6600,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -6590,7 +6652,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6602,7 +6664,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6615,7 +6677,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -6664,7 +6726,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6676,7 +6738,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6689,7 +6751,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 type ChangeMember struct {
@@ -6706,7 +6768,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +6780,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +6793,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -6794,7 +6856,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +6868,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +6881,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -6888,7 +6950,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6900,7 +6962,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6913,7 +6975,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
@@ -6926,7 +6988,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6938,7 +7000,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6951,7 +7013,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -6973,7 +7035,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6985,7 +7047,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6998,7 +7060,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -7026,7 +7088,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7038,7 +7100,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7113,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -7086,7 +7148,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7098,7 +7160,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7111,7 +7173,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -7140,7 +7202,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7152,7 +7214,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7165,7 +7227,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -7211,7 +7273,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7223,7 +7285,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7236,7 +7298,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -7277,7 +7339,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7289,7 +7351,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7302,7 +7364,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -7330,7 +7392,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7342,7 +7404,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7355,7 +7417,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -7369,7 +7431,7 @@ var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xce\r\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\x95\x0e\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -7403,7 +7465,9 @@ const file_shard_proto_rawDesc = "" +
 	"\aacquire\x18\x1a \x01(\v2\x1f.lockd.sharding.v1.AcquireQueryH\x00R\aacquire\x12@\n" +
 	"\vfull_notice\x18\x1b \x01(\v2\x1d.lockd.sharding.v1.FullNoticeH\x00R\n" +
 	"fullNotice\x12K\n" +
-	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLease\x12D\n" +
+	"\rconfirm_lease\x18\x1c \x01(\v2$.lockd.sharding.v1.ConfirmLeaseQueryH\x00R\fconfirmLease\x12E\n" +
+	"\vidle_leases\x18\x1f \x01(\v2\".lockd.sharding.v1.IdleLeasesQueryH\x00R\n" +
+	"idleLeases\x12D\n" +
 	"\n" +
 	"checkpoint\x18# \x01(\v2\".lockd.sharding.v1.CheckpointQueryH\x00R\n" +
 	"checkpointB\x05\n" +
@@ -7412,7 +7476,9 @@ const file_shard_proto_rawDesc = "" +
 	"\acommand\x18\x01 \x01(\v2\x17.lockd.lease.v1.CommandR\acommand\"X\n" +
 	"\x11ConfirmLeaseQuery\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
-	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"-\n" +
+	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"K\n" +
+	"\x0fIdleLeasesQuery\x128\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"-\n" +
 	"\n" +
 	"FullNotice\x12\x1f\n" +
 	"\vgroup_bytes\x18\x01 \x01(\x03R\n" +
@@ -7999,252 +8065,256 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
 var file_shard_proto_goTypes = []any{
-	(Outcome)(0),                 // 0: lockd.sharding.v1.Outcome
-	(RefusalReason)(0),           // 1: lockd.sharding.v1.RefusalReason
-	(Renewed)(0),                 // 2: lockd.sharding.v1.Renewed
-	(ChangeKind)(0),              // 3: lockd.sharding.v1.ChangeKind
-	(ChangeState)(0),             // 4: lockd.sharding.v1.ChangeState
-	(MoveState)(0),               // 5: lockd.sharding.v1.MoveState
-	(BackupStep)(0),              // 6: lockd.sharding.v1.BackupStep
-	(*Request)(nil),              // 7: lockd.sharding.v1.Request
-	(*AcquireQuery)(nil),         // 8: lockd.sharding.v1.AcquireQuery
-	(*ConfirmLeaseQuery)(nil),    // 9: lockd.sharding.v1.ConfirmLeaseQuery
-	(*FullNotice)(nil),           // 10: lockd.sharding.v1.FullNotice
-	(*AdoptedQuery)(nil),         // 11: lockd.sharding.v1.AdoptedQuery
-	(*Adopted)(nil),              // 12: lockd.sharding.v1.Adopted
-	(*LockQuery)(nil),            // 13: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),          // 14: lockd.sharding.v1.EventsQuery
-	(*LeaseQuery)(nil),           // 15: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),            // 16: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),           // 17: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),          // 18: lockd.sharding.v1.LeasesQuery
-	(*TransactionQuery)(nil),     // 19: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),     // 20: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),    // 21: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),           // 22: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),       // 23: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),      // 24: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),               // 25: lockd.sharding.v1.Answer
-	(*Events)(nil),               // 26: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),   // 27: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),             // 28: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),  // 29: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),              // 30: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),              // 31: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),             // 32: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),              // 33: lockd.sharding.v1.Renewal
-	(*Page)(nil),                 // 34: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),            // 35: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),             // 36: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),      // 37: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),        // 38: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),            // 39: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),    // 40: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),         // 41: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),            // 42: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),           // 43: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),    // 44: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),      // 45: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),             // 46: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil), // 47: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),       // 48: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),       // 49: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),               // 50: lockd.sharding.v1.Access
-	(*AccessToken)(nil),          // 51: lockd.sharding.v1.AccessToken
-	(*AccessGrant)(nil),          // 52: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),         // 53: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),            // 54: lockd.sharding.v1.Authority
-	(*Invitation)(nil),           // 55: lockd.sharding.v1.Invitation
-	(*Group)(nil),                // 56: lockd.sharding.v1.Group
-	(*Node)(nil),                 // 57: lockd.sharding.v1.Node
-	(*AddNode)(nil),              // 58: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),         // 59: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),            // 60: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),            // 61: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),           // 62: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),         // 63: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),               // 64: lockd.sharding.v1.Change
-	(*QueueChange)(nil),          // 65: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),       // 66: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),         // 67: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),            // 68: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),            // 69: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                 // 70: lockd.sharding.v1.Move
-	(*OpenMove)(nil),             // 71: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),              // 72: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),          // 73: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),          // 74: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),        // 75: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),         // 76: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),              // 77: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),          // 78: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),            // 79: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),      // 80: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),         // 81: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),         // 82: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),              // 83: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),      // 84: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),  // 85: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),           // 86: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                // 87: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),   // 88: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),        // 89: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),          // 90: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),          // 91: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),       // 92: lockd.sharding.v1.KeepaliveQuery
-	(*leasepb.Command)(nil),      // 93: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),        // 94: lockd.lease.v1.Grant
-	(*leasepb.Result)(nil),       // 95: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),     // 96: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),    // 97: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),        // 98: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil), // 99: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),      // 100: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),    // 101: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),      // 102: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),     // 103: lockd.lease.v1.LostLock
+	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
+	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
+	(Renewed)(0),                     // 2: lockd.sharding.v1.Renewed
+	(ChangeKind)(0),                  // 3: lockd.sharding.v1.ChangeKind
+	(ChangeState)(0),                 // 4: lockd.sharding.v1.ChangeState
+	(MoveState)(0),                   // 5: lockd.sharding.v1.MoveState
+	(BackupStep)(0),                  // 6: lockd.sharding.v1.BackupStep
+	(*Request)(nil),                  // 7: lockd.sharding.v1.Request
+	(*AcquireQuery)(nil),             // 8: lockd.sharding.v1.AcquireQuery
+	(*ConfirmLeaseQuery)(nil),        // 9: lockd.sharding.v1.ConfirmLeaseQuery
+	(*IdleLeasesQuery)(nil),          // 10: lockd.sharding.v1.IdleLeasesQuery
+	(*FullNotice)(nil),               // 11: lockd.sharding.v1.FullNotice
+	(*AdoptedQuery)(nil),             // 12: lockd.sharding.v1.AdoptedQuery
+	(*Adopted)(nil),                  // 13: lockd.sharding.v1.Adopted
+	(*LockQuery)(nil),                // 14: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),              // 15: lockd.sharding.v1.EventsQuery
+	(*LeaseQuery)(nil),               // 16: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),                // 17: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),               // 18: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),              // 19: lockd.sharding.v1.LeasesQuery
+	(*TransactionQuery)(nil),         // 20: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 21: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 22: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 23: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 24: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 25: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 26: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 27: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 28: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 29: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 30: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 31: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 32: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 33: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 34: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 35: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 36: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 37: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 38: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 39: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 40: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 41: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 42: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 43: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 44: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 45: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 46: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 47: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 48: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 49: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 50: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 51: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 52: lockd.sharding.v1.AccessToken
+	(*AccessGrant)(nil),              // 53: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 54: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 55: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 56: lockd.sharding.v1.Invitation
+	(*Group)(nil),                    // 57: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 58: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 59: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 60: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 61: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 62: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),               // 63: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 64: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 65: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 66: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 67: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 68: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 69: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 70: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 71: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 72: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 73: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 74: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 75: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 76: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 77: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 78: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),              // 79: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),                // 80: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 81: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 82: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 83: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 84: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 85: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 86: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 87: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 88: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 89: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 90: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 91: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 92: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 93: lockd.sharding.v1.KeepaliveQuery
+	(*leasepb.Command)(nil),          // 94: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 95: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 96: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 97: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 98: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 99: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),            // 100: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 101: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 102: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 103: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 104: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 105: lockd.lease.v1.LostLock
 }
 var file_shard_proto_depIdxs = []int32{
-	13,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	15,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	17,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	18,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	24,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	19,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	20,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	21,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	76,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	88,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	86,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	85,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	81,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	82,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	90,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	14,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	16,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
-	11,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	58,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	22,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	23,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	14,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	16,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	18,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	19,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	25,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	20,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	21,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	22,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	77,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	89,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	87,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	86,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	82,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	83,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	91,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	15,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	17,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	12,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
+	59,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	23,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	24,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	8,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	10,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
+	11,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	9,   // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
-	84,  // 24: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
-	93,  // 25: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	94,  // 26: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	31,  // 27: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	95,  // 28: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	32,  // 29: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	96,  // 30: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	97,  // 31: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	34,  // 32: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	75,  // 33: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	27,  // 34: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	28,  // 35: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	77,  // 36: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	89,  // 37: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	87,  // 38: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	83,  // 39: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	91,  // 40: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	26,  // 41: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	12,  // 42: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	35,  // 43: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	98,  // 44: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 45: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	99,  // 46: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	100, // 47: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	29,  // 48: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	30,  // 49: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	101, // 50: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	102, // 51: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 52: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	33,  // 53: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 54: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	103, // 55: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	96,  // 56: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	97,  // 57: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	101, // 58: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	36,  // 59: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	37,  // 60: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	42,  // 61: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	63,  // 62: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	65,  // 63: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	66,  // 64: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	68,  // 65: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	69,  // 66: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	71,  // 67: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	72,  // 68: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	67,  // 69: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	58,  // 70: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	59,  // 71: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	62,  // 72: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	53,  // 73: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	48,  // 74: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	49,  // 75: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	44,  // 76: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	45,  // 77: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	60,  // 78: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	47,  // 79: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	39,  // 80: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	51,  // 81: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	55,  // 82: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	56,  // 83: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	57,  // 84: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	70,  // 85: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	50,  // 86: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	46,  // 87: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	54,  // 88: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	101, // 89: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	46,  // 90: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	61,  // 91: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	51,  // 92: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	52,  // 93: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	51,  // 94: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	52,  // 95: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	54,  // 96: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	55,  // 97: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	101, // 98: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	57,  // 99: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	57,  // 100: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 101: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 102: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	64,  // 103: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 104: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	56,  // 105: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	101, // 106: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 107: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	70,  // 108: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 109: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	56,  // 110: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	57,  // 111: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	73,  // 112: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	64,  // 113: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	70,  // 114: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	56,  // 115: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	57,  // 116: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	50,  // 117: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	46,  // 118: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	54,  // 119: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	55,  // 120: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	43,  // 121: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	40,  // 122: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	61,  // 123: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	41,  // 124: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	64,  // 125: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	70,  // 126: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	56,  // 127: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	57,  // 128: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	57,  // 129: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	101, // 130: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	101, // 131: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 132: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	10,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
+	85,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	94,  // 26: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	95,  // 27: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	96,  // 28: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	32,  // 29: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	97,  // 30: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	33,  // 31: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	98,  // 32: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	99,  // 33: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	35,  // 34: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	76,  // 35: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	28,  // 36: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	29,  // 37: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	78,  // 38: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	90,  // 39: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	88,  // 40: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	84,  // 41: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	92,  // 42: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	27,  // 43: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	13,  // 44: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	36,  // 45: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	100, // 46: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 47: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	101, // 48: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	102, // 49: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	30,  // 50: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	31,  // 51: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	103, // 52: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	104, // 53: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 54: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	34,  // 55: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 56: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	105, // 57: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	98,  // 58: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	99,  // 59: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	103, // 60: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	37,  // 61: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	38,  // 62: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	43,  // 63: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	64,  // 64: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	66,  // 65: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	67,  // 66: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	69,  // 67: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	70,  // 68: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	72,  // 69: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	73,  // 70: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	68,  // 71: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	59,  // 72: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	60,  // 73: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	63,  // 74: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	54,  // 75: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	49,  // 76: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	50,  // 77: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	45,  // 78: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	46,  // 79: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	61,  // 80: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	48,  // 81: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	40,  // 82: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	52,  // 83: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	56,  // 84: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	57,  // 85: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	58,  // 86: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	71,  // 87: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	51,  // 88: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	47,  // 89: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	55,  // 90: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	103, // 91: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	47,  // 92: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	62,  // 93: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	52,  // 94: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	53,  // 95: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	52,  // 96: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	53,  // 97: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	55,  // 98: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	56,  // 99: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	103, // 100: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	58,  // 101: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	58,  // 102: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 103: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 104: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	65,  // 105: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 106: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	57,  // 107: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	103, // 108: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 109: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	71,  // 110: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 111: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	57,  // 112: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	58,  // 113: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	74,  // 114: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	65,  // 115: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	71,  // 116: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	57,  // 117: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	58,  // 118: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	51,  // 119: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	47,  // 120: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	55,  // 121: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	56,  // 122: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	44,  // 123: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	41,  // 124: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	62,  // 125: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	42,  // 126: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	65,  // 127: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	71,  // 128: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	57,  // 129: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	58,  // 130: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	58,  // 131: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	103, // 132: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	103, // 133: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	6,   // 134: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	135, // [135:135] is the sub-list for method output_type
+	135, // [135:135] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -8279,9 +8349,10 @@ func file_shard_proto_init() {
 		(*Request_Acquire)(nil),
 		(*Request_FullNotice)(nil),
 		(*Request_ConfirmLease)(nil),
+		(*Request_IdleLeases)(nil),
 		(*Request_Checkpoint)(nil),
 	}
-	file_shard_proto_msgTypes[18].OneofWrappers = []any{
+	file_shard_proto_msgTypes[19].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -8300,7 +8371,7 @@ func file_shard_proto_init() {
 		(*Answer_Adopted)(nil),
 		(*Answer_Deadlocks)(nil),
 	}
-	file_shard_proto_msgTypes[31].OneofWrappers = []any{
+	file_shard_proto_msgTypes[32].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -8327,7 +8398,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   86,
+			NumMessages:   87,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
