@@ -112,6 +112,8 @@ func refuseWithoutTransaction() *leasepb.Result {
 
 // AddressToLockGroup changes an acquire for locks of one namespace in another group, so that this
 // group can grant them alone. It returns false if the acquire needs a transaction.
+//
+// Deprecated: Set ForLockGroup, and register the lease with RegisterCommand.
 func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 	l := s.liveLease(IDFromBytes(cmd.Lease))
 	if l == nil || l.isRemote || l.isOneShot || l.isFenced || l.hasLostLockIn(cmd.Locks[0].Namespace) {
@@ -136,6 +138,8 @@ func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
 // AddressToLockGroup has changed. If the lease has ended, the result is LEASE_NOT_FOUND: its locks in
 // the other group are being released. If it has lost a lock meanwhile, only a transaction can remove
 // that from the list of lost locks (R24).
+//
+// Deprecated: Use ConfirmLease and ConfirmedResult.
 func (s *State) CompleteResult(of ID, r *leasepb.Result) *leasepb.Result {
 	l := s.liveLease(of)
 	switch {

@@ -6,14 +6,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// acquireDirectly sends an acquire of a lock in another group as the router does first.
+// acquireDirectly sends an acquire of a lock in another group as an older node does first.
 func (h *homeRig) acquireDirectly(n int, namespace, lock string) (rep *reply, c *routing.ReplicaCall) {
 	rep = &reply{}
 	cmd := h.acquire(n, lock, 0, 0)
@@ -39,92 +38,14 @@ func (h *homeRig) withLockIn(namespace string) {
 	h.answer(h.expect("commit " + namespace)[0], &leasepb.Result{})
 }
 
-func TestR22LaterLocksNeedNoTransaction(t *testing.T) {
+// A node of an earlier release must get a definite refusal, so that it continues with a transaction.
+func TestDirectAcquireOfAnOlderNodeIsRefused(t *testing.T) {
 	h := newHomeRig(t)
 	h.withLockIn("a")
-	for _, c := range []struct {
-		name, namespace string
-		want            leasepb.Code
-	}{
-		{"the lease is not known there", "b", leasepb.Code_NEEDS_TRANSACTION},
-		{"the lease is known there", "a", leasepb.Code_OK},
-	} {
-		rep, _ := h.acquireDirectly(1, c.namespace, "y")
-		if c.want == leasepb.Code_OK {
-			sent := h.expect("acquire a")[0]
-			if rep.heard {
-				t.Fatalf("%s: answered without the other group: %+v", c.name, rep)
-			}
-			h.now += time.Minute
-			h.hear(sent, &leasepb.Result{Grants: []*leasepb.Grant{{Namespace: h.namespaceNamed("a"), Lock: "y", Token: 9}}})
-		}
-		if !rep.heard || rep.code() != c.want {
-			t.Errorf("%s: %+v", c.name, rep)
-		}
-		if c.want == leasepb.Code_OK && (len(rep.result.Grants) != 1 || rep.result.ExpiresInMs != (59*time.Minute).Milliseconds() || rep.result.Namespace != "jobs") {
-			t.Errorf("%s: the answer lacks what the home group knows: %v", c.name, rep.result)
-		}
+	if rep, _ := h.acquireDirectly(1, "a", "y"); !rep.heard || rep.code() != leasepb.Code_NEEDS_TRANSACTION {
+		t.Errorf("%+v", rep)
 	}
 	h.expectNothingLeft()
-}
-
-// While the other group grants the lock, the lease can end or lose a lock, its namespace can move, and
-// this leader can lose the leadership.
-func TestR22HomeChangesDuringAnAcquire(t *testing.T) {
-	granted := func(h *homeRig) *leasepb.Result {
-		return &leasepb.Result{Grants: []*leasepb.Grant{{Namespace: h.namespaceNamed("a"), Lock: "y", Token: 9}}}
-	}
-	id := leaseID(1)
-	for name, c := range map[string]struct {
-		change func(h *homeRig)
-		code   leasepb.Code
-		err    error
-	}{
-		"the lease ends": {change: func(h *homeRig) { h.do(endOf(id)) }, code: leasepb.Code_LEASE_NOT_FOUND},
-		"the lock is taken from it": {change: func(h *homeRig) {
-			h.do(&leasepb.Command{Op: &leasepb.Command_NoteLostLocks{NoteLostLocks: &leasepb.NoteLostLocks{Locks: []*leasepb.LostLock{{
-				Lease: id[:], Lock: &leasepb.LockRef{Namespace: h.namespaceNamed("a"), Lock: "y"}, Token: 8,
-			}}}}})
-		}, err: routing.ErrLeaderChanged}, // the router must know that the lock may be granted
-		"the namespace moves": {change: func(h *homeRig) {
-			hash := lease.HashNamespace("jobs")
-			h.do(&leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: &leasepb.Move{Number: 1, Ranges: []*leasepb.HashRange{{First: hash, Last: hash}}}}}})
-		}, err: routing.ErrNamespaceMoving},
-		"the leader changes": {change: func(h *homeRig) { h.depose() }, err: routing.ErrLeaderChanged},
-	} {
-		t.Run(name, func(t *testing.T) {
-			h := newHomeRig(t)
-			h.withLockIn("a")
-			rep, _ := h.acquireDirectly(1, "a", "y")
-			sent := h.expect("acquire a")[0]
-			c.change(h)
-			h.hear(sent, granted(h))
-			if !rep.heard || rep.err != c.err || rep.result.GetCode() != c.code {
-				t.Errorf("%+v", rep)
-			}
-		})
-	}
-}
-
-// The router must know whether a group that has not answered may have granted the lock.
-func TestDirectAcquireWithoutAnAnswer(t *testing.T) {
-	for _, c := range []struct {
-		failure, want error
-		code          leasepb.Code
-	}{
-		{failure: &consensus.NotLeaderError{}, code: leasepb.Code_NEEDS_TRANSACTION},
-		{failure: routing.ErrLeaderChanged, want: routing.ErrLeaderChanged},
-	} {
-		h := newHomeRig(t)
-		h.withLockIn("a")
-		rep, _ := h.acquireDirectly(1, "a", "y")
-		sent := h.expect("acquire a")[0]
-		sent.request.Step(h.now, otherLeads, routing.RequestEvent{Answered: true, Err: c.failure})
-		sent.done(routing.ErrNoAnswer)
-		if !rep.heard || rep.err != c.want || rep.result.GetCode() != c.code {
-			t.Errorf("%v: %+v", c.failure, rep)
-		}
-	}
 }
 
 // R13: the home group passes the Cancel on to the group of the lock, and answers after it.
@@ -142,10 +63,6 @@ func TestR13DirectAcquireOfAClientThatLeft(t *testing.T) {
 	}
 	if h.answer(cancel, &leasepb.Result{}); !rep.heard || rep.err != nil || rep.result.Cancelled {
 		t.Errorf("answered %+v", rep)
-	}
-	h.attempts = request.Id - 1
-	if late, _ := h.acquireDirectly(1, "a", "y"); late.code() != leasepb.Code_NEEDS_TRANSACTION {
-		t.Errorf("the acquire came after its Cancel, and got %+v", late)
 	}
 	h.expectNothingLeft()
 }

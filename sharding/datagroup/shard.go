@@ -221,8 +221,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 		return queryReply{message: &shardpb.Page{Namespaces: names, More: next != "", Ranges: s.activeRanges()}}
 	case *shardpb.WaitsQuery:
 		return s.listWaits(now, q)
-	case *shardpb.AcquireQuery:
-		return s.leader.coordinator.acquireDirectly(q)
+	case *shardpb.AcquireQuery: // of an older node, which then sends the acquire as a command
+		return queryReply{message: &leasepb.Result{Code: leasepb.Code_NEEDS_TRANSACTION}}
 	case *shardpb.ConfirmLeaseQuery:
 		return s.leader.confirmLease(now, q)
 	case *shardpb.TransactionQuery:
