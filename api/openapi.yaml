@@ -1656,7 +1656,7 @@ components:
         closed_for_ms: {type: integer, format: int64, minimum: 0, description: While a lock-delay runs.}
         last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted; of a free lock it may be higher.}
         index: {$ref: "#/components/schemas/Index"}
-    Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
+    Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet, or a forced release in progress, has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
     LockPage:
       type: object
       required: [locks]
@@ -1724,7 +1724,7 @@ components:
               heard_ms: {$ref: "#/components/schemas/MillisHeard"}
               expires_in_ms: {type: integer, format: int64, minimum: 1, description: The time that is left of its lease. Absent if unknown.}
         behind_count: {type: integer, format: int64, minimum: 0, description: All holders of the lock.}
-        reserved: {type: boolean, description: Present if a multi-lock has reserved the lock.}
+        reserved: {type: boolean, description: Present if a multi-lock or a forced release has reserved the lock.}
         closed_for_ms: {type: integer, format: int64, minimum: 1, description: Present while a lock-delay keeps the lock closed.}
         multilock:
           type: object
