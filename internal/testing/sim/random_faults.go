@@ -334,7 +334,8 @@ const (
 	// minAnswersPerClient is the number of certain answers that every client must get.
 	minAnswersPerClient = 5
 	// maxLogBytes bounds the log that a node keeps of a group, with the snapshot settings
-	// of buildCluster.
+	// of buildCluster. It is in addition to the size of the last snapshot, which the log must
+	// outgrow before the next one is taken.
 	maxLogBytes = 128 << 10
 )
 
@@ -415,8 +416,10 @@ func (s *Sim) checkNothingLeft() error {
 					return fmt.Errorf("node %d: %w", n.id, err)
 				}
 			}
-			if size := n.disk.store.LogBytes(uint64(id)); size > maxLogBytes {
-				return fmt.Errorf("node %d still stores %d bytes of the log of group %d", n.id, size, id)
+			snapshotSize := n.disk.store.DurableState(uint64(id)).Snapshot.SizeBytes
+			if size := n.disk.store.LogBytes(uint64(id)); size > maxLogBytes+snapshotSize {
+				return fmt.Errorf("node %d still stores %d bytes of the log of group %d, with a snapshot of %d bytes",
+					n.id, size, id, snapshotSize)
 			}
 		}
 	}
