@@ -294,7 +294,9 @@ func TestNowNamesAMultilockThatBlocksAFreeLock(t *testing.T) {
 	rest := newFakeREST(t)
 	free, held := api.LockName{Namespace: "jobs", Lock: "free"}, rest.lock.LockName
 	rest.waits = api.Waits{
-		Waits: []api.Wait{{LockName: free, Owner: "alice", Reserved: true, Multilock: &api.WaitingMultilock{Owner: "<bob>"}}},
+		Waits: []api.Wait{
+			{LockName: free, Owner: "alice", Reserved: true, Multilock: &api.WaitingMultilock{Owner: "<bob>"}},
+		},
 		Deadlocks: [][]api.DeadlockedLease{{
 			{Owner: "alice", WaitsFor: free, BehindMultilock: true}, {Owner: "<bob>", WaitsFor: held},
 		}},

@@ -396,7 +396,8 @@ func (d *transactionAttempt) proposeRestart(p roundPlan) {
 	p.inheritedAge, p.patience = d.inheritedAge, age
 	restart := &leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART}
 	if d.leader.shard.State.Format() >= lease.RoundFormat {
-		restart.NextRound = lease.Round{Kind: p.round, PivotNamespace: p.pivotNamespace, Age: age, Patience: age}.Message()
+		next := lease.Round{Kind: p.round, PivotNamespace: p.pivotNamespace, Age: age, Patience: age}
+		restart.NextRound = next.Message()
 	}
 	d.proposeDecision(restart, &p)
 }

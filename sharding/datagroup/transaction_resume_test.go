@@ -25,7 +25,9 @@ func (h *homeRig) resendWaitingAcquire() {
 		if h.s.State.TransactionOf(w.Lease, w.Attempt) == t.ID {
 			cmd := h.acquire(1, "", 0, time.Hour)
 			cmd.GetAcquire().Locks = t.Locks
-			cmd.GetAcquire().Attempt = &leasepb.Attempt{Boot: w.Attempt.Boot, Id: w.Attempt.Number, SendCount: w.SendCount + 1}
+			cmd.GetAcquire().Attempt = &leasepb.Attempt{
+				Boot: w.Attempt.Boot, Id: w.Attempt.Number, SendCount: w.SendCount + 1,
+			}
 			h.do(cmd)
 			return
 		}

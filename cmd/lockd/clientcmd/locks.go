@@ -285,7 +285,8 @@ func deadlockText(circle []api.DeadlockedLease) string {
 		if l.BehindMultilock {
 			blocker = "behind a multi-lock of " + next
 		}
-		parts = append(parts, fmt.Sprintf("%s waits for %s/%s, %s", name(l), l.WaitsFor.Namespace, l.WaitsFor.Lock, blocker))
+		lock := l.WaitsFor.Namespace + "/" + l.WaitsFor.Lock
+		parts = append(parts, fmt.Sprintf("%s waits for %s, %s", name(l), lock, blocker))
 	}
 	return cli.SanitizeText(strings.Join(parts, "; "))
 }

@@ -52,10 +52,15 @@ func TestWaitsNameTheMultilock(t *testing.T) {
 	x, y := api.LockName{Namespace: "jobs", Lock: "x"}, api.LockName{Namespace: "jobs", Lock: "y"}
 	var out bytes.Buffer
 	writeWaits(&out, &api.Waits{
-		Deadlocks: [][]api.DeadlockedLease{{{Owner: "al", WaitsFor: y, BehindMultilock: true}, {Owner: "bo", WaitsFor: x}}},
+		Deadlocks: [][]api.DeadlockedLease{{
+			{Owner: "al", WaitsFor: y, BehindMultilock: true}, {Owner: "bo", WaitsFor: x},
+		}},
 		Waits: []api.Wait{
 			{LockName: y, Owner: "al", Reserved: true, Multilock: &api.WaitingMultilock{LeaseID: "2", Owner: "bo"}},
-			{LockName: x, Owner: "cy", Behind: []api.WaitHolder{{Owner: "h"}}, Multilock: &api.WaitingMultilock{LeaseID: "3"}},
+			{
+				LockName: x, Owner: "cy", Behind: []api.WaitHolder{{Owner: "h"}},
+				Multilock: &api.WaitingMultilock{LeaseID: "3"},
+			},
 		},
 	})
 	want := `DEADLOCK: "al" waits for jobs/y, behind a multi-lock of "bo"; "bo" waits for jobs/x, which "al" holds
