@@ -177,7 +177,7 @@ var errRefused = errors.New("connection refused")
 // sendCommand sends a command as package httpapi does. If the client has disconnected, it
 // takes back a grant that has no idempotency key.
 func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave time.Duration, by string) requestOutcome {
-	endCall := c.sim.noteOpenCall(cmd, by)
+	endCall := c.sim.noteOpenCall(cmd)
 	defer endCall()
 	return c.sendRequest(at, wait, leave, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		began := c.sim.now

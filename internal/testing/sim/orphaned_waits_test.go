@@ -82,14 +82,16 @@ func (c *simulatedClient) waitImpatiently() {
 
 func TestReferenceModelReportsOrphanedWaits(t *testing.T) {
 	id, name := lease.NewID("jobs", [12]byte{1}), lockName{"jobs", "one"}
-	acquire := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{Lease: id[:]}}}
+	acquireOf := func(owner string) *leasepb.Command {
+		return &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{Lease: id[:], Owner: owner}}}
+	}
 	for _, c := range []struct {
 		name        string
 		meanwhile   func(*Sim)
 		isViolation bool
 	}{
 		{"nothing", func(*Sim) {}, true},
-		{"another request of the lease", func(s *Sim) { s.noteOpenCall(acquire, "other") }, false},
+		{"another request of the lease", func(s *Sim) { s.noteOpenCall(acquireOf("other")) }, false},
 		{"an election", func(s *Sim) { s.reference.groupRecord(1).lastLeaderAt = s.now }, false},
 		{"a fault", func(s *Sim) { s.reference.lastDisturbedAt = s.now }, false},
 	} {
@@ -101,7 +103,7 @@ func TestReferenceModelReportsOrphanedWaits(t *testing.T) {
 			grantAll(s.reference.groupRecord(1), id)
 			queue := []queueEntry{{lease: id, acquire: s.trackedAcquire("first")}}
 			s.reference.lockHistories[name] = &lockHistory{queue: queue}
-			end := s.noteOpenCall(acquire, "first")
+			end := s.noteOpenCall(acquireOf("first"))
 			end()
 			s.now += maxOrphanedWait
 			c.meanwhile(s)

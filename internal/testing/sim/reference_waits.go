@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -24,11 +25,12 @@ type openCalls struct {
 
 // noteOpenCall records that a client sends a command, and returns the function that records the end of the request.
 // Only its first call counts.
-func (s *Sim) noteOpenCall(cmd *leasepb.Command, owner string) (end func()) {
+func (s *Sim) noteOpenCall(cmd *leasepb.Command) (end func()) {
 	acquire := cmd.GetAcquire()
 	if acquire == nil {
 		return func() {}
 	}
+	owner := cmp.Or(acquire.Owner, acquire.OneShot.GetOwner())
 	counters := []*openCalls{&s.trackedAcquire(owner).calls}
 	if acquire.OneShot == nil {
 		counters = append(counters, &s.reference.leaseLifetime(lease.IDFromBytes(acquire.Lease)).acquires)
