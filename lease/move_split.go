@@ -161,7 +161,8 @@ func (c *moveSplit) moveLock(l *lockRecord) {
 			from.indexHoldDependencies(r, unindexed)
 			to.indexHoldDependencies(r, indexed)
 			for i := range r.attempts {
-				c.redirectAttempt(r.lease, r.attempts[i].attemptID, r.waitTimer(&r.attempts[i]))
+				from.stopWaitTimer(r, &r.attempts[i])
+				c.redirectAttempt(r.lease, r.attempts[i].attemptID)
 			}
 		}
 	}
@@ -184,8 +185,7 @@ func (c *moveSplit) noteRemoteLease(id ID) {
 
 // redirectAttempt answers a waiting attempt with WRONG_GROUP, so that the router sends it
 // to the new group.
-func (c *moveSplit) redirectAttempt(lease ID, a AttemptID, timer TimerChange) {
-	c.stayingState.stopTimer(timer)
+func (c *moveSplit) redirectAttempt(lease ID, a AttemptID) {
 	c.stayingState.addAttemptResult(AttemptResult{Attempt: a, Lease: lease, refusalCode: leasepb.Code_WRONG_GROUP})
 }
 
@@ -252,7 +252,8 @@ func (c *moveSplit) moveHomeRecords() {
 		from.transactions.Delete(t)
 		to.transactions.Set(t)
 		for i := range t.attempts {
-			c.redirectAttempt(t.lease, t.attempts[i].attemptID, t.waitTimer(&t.attempts[i]))
+			from.stopTimer(t.waitTimer(&t.attempts[i]))
+			c.redirectAttempt(t.lease, t.attempts[i].attemptID)
 		}
 	}
 	from.outcome.TransactionsToCoordinate = slices.DeleteFunc(from.outcome.TransactionsToCoordinate, func(t TransactionID) bool { return c.ranges.containsHash(t.HomeHash) })
