@@ -2310,7 +2310,7 @@ components:
         closed_for_ms: {type: integer, format: int64, minimum: 0}
         cancelled:
           type: boolean
-          description: "For `lock_held`: the wait ended early, because its lease released one of the locks. Absent otherwise."
+          description: "For `lock_held`: the wait ended early, because its lease released one of the locks."
         blocked_by:
           type: array
           description: "For `lock_held` from a multi-lock: the blocking locks; without `wait`, those in the namespace that refused first."

@@ -44,7 +44,8 @@ func TestCancelledWaitIsWithdrawnImmediately(t *testing.T) {
 				acquire, withdrawal := f.requests[0], f.requests[1]
 				isSameLock := withdrawal.URL.Path == acquire.URL.Path &&
 					withdrawal.URL.Query().Get("lock") == acquire.URL.Query().Get("lock")
-				if !withdrawal.isWithdrawal() || !isSameLock || withdrawal.key != acquire.key || withdrawal.body != acquire.body {
+				isSameRequest := withdrawal.key == acquire.key && withdrawal.body == acquire.body
+				if !withdrawal.isWithdrawal() || !isSameLock || !isSameRequest {
 					t.Errorf("%s %s does not withdraw %s %s", withdrawal.URL, withdrawal.body, acquire.URL, acquire.body)
 				}
 			})

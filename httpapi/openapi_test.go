@@ -385,7 +385,8 @@ func TestRarerAnswersAreAsDocumented(t *testing.T) {
 	newKey := start(t, &fakeService{leaseKeys: func() (*access.LeaseKeys, error) { return keysUpTo(1<<63, 0), nil }})
 	d.check(t, routeOf("POST /v1/leases/{lease}/keepalive"), newKey.ask("POST", "/v1/leases/"+newLeaseProofs(keysUpTo(0)).leaseSecret(fakeID)+"/keepalive", ""))
 	release := routeOf("POST " + lockPathPattern + "/release")
-	for _, err := range []error{heldError(fakeLock("jobs", "nightly")), heldError(), &lease.LockHeldError{Cancelled: true}, lease.ErrModeConflict} {
+	cancelled := &lease.LockHeldError{Cancelled: true}
+	for _, err := range []error{heldError(fakeLock("jobs", "nightly")), heldError(), cancelled, lease.ErrModeConflict} {
 		svc.fail(err)
 		d.check(t, acquire, n.ask("POST", acquirePath, ""))
 		d.check(t, routeOf("POST /v1/multilock/acquire"), n.ask("POST", multiAcquire, `{"locks":[{"namespace":"jobs","lock":"a"}]}`))

@@ -32,6 +32,7 @@ var contractCodes = []string{
 	"409 not_holder",
 	"409 still_up",          // an extension
 	"409 too_few_nodes",     // an extension
+	"409 withdrawn",         // an extension
 	"409 would_lose_quorum", // an extension
 	"413 too_large",
 	"421 wrong_cluster",

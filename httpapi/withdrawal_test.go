@@ -13,9 +13,10 @@ import (
 
 func TestWithdrawalHasTheKeyOfItsAcquire(t *testing.T) {
 	const inQuery = "/v1/namespaces/jobs/locks/-/acquire?lock=nightly&cancel=true"
+	withLease := `{"wait":"9s","lease":"` + fakeLeaseSecret + `"}`
 	for name, c := range map[string]struct{ acquire, withdrawal, body string }{
 		"one-shot":          {acquirePath, acquirePath + "?cancel=true", `{"wait":"9s","ttl":"1m","owner":"ann"}`},
-		"own lease":         {acquirePath, acquirePath + "?cancel=true", `{"wait":"9s","lease":"` + fakeLeaseSecret + `"}`},
+		"own lease":         {acquirePath, acquirePath + "?cancel=true", withLease},
 		"name in the query": {acquirePath, inQuery, `{"wait":"9s","mode":"permit","limit":2,"resize":true}`},
 		"multi-lock": {multiAcquire, multiAcquire + "?cancel=true",
 			`{"wait":"9s","locks":[{"namespace":"jobs","lock":"a"},{"namespace":"data","lock":"b"}]}`},
@@ -44,7 +45,8 @@ func TestRefusedWithdrawalsExecuteNothing(t *testing.T) {
 	for _, query := range []string{"?cancel", "?cancel=false", "?cancel=1", "?cancel=true&cancel=true"} {
 		n.ask("POST", acquirePath+query, "", idempotencyHeader, "k").wantInvalid("cancel")
 	}
-	n.ask("POST", acquirePath+"?cancel=true", `{"lease":"`+fakeID.String()+`.AAAAAAAAAAAAAAAAAAAAAA"}`, idempotencyHeader, "k").
+	wrongSecret := `{"lease":"` + fakeID.String() + `.AAAAAAAAAAAAAAAAAAAAAA"}`
+	n.ask("POST", acquirePath+"?cancel=true", wrongSecret, idempotencyHeader, "k").
 		wantProblem(http.StatusNotFound, "lease_not_found")
 
 	text, token := tokenFor(1, "ci", "lock:data")
@@ -80,7 +82,8 @@ func TestCancelledWaitSaysSo(t *testing.T) {
 	svc := new(fakeService)
 	n := start(t, svc)
 	for isCancelled, want := range map[bool]any{true: true, false: nil} {
-		svc.fail(lease.ResultError(&leasepb.Result{Code: leasepb.Code_LOCK_HELD, Detail: "why", WaitCancelled: isCancelled}))
+		refusal := &leasepb.Result{Code: leasepb.Code_LOCK_HELD, Detail: "why", WaitCancelled: isCancelled}
+		svc.fail(lease.ResultError(refusal))
 		if p := n.ask("POST", acquirePath, "").wantProblem(http.StatusConflict, "lock_held"); p["cancelled"] != want {
 			t.Errorf("cancelled is %v, want %v", p["cancelled"], want)
 		}
