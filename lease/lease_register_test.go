@@ -215,3 +215,42 @@ func TestR29RestoreLeavesNoRegistration(t *testing.T) {
 		t.Errorf("a replayed grant: %v", r)
 	}
 }
+
+// R27: the acquire of an older lease is refused with the lock, and joins a transaction at home. If both are in one
+// group, the record of the refusal must not answer the Cancel.
+func TestR29CancelFollowsAnAcquireThatWasSentHome(t *testing.T) {
+	id, other, s, claim := numberedLease(1), numberedLease(2), New(), ownAll()
+	claim.Format = RegistrationFormat - 1
+	mustApply(t, s, claim)
+	mustApply(t, s, createCommand(id))
+	mustApply(t, s, createCommand(other))
+	mustApply(t, s, farAcquire(other, "x"))
+	send := func(number, count uint64) *leasepb.Command {
+		cmd := farAcquire(id, "x")
+		cmd.Request = &leasepb.Attempt{Boot: 1, Id: number, SendCount: count}
+		cmd.GetAcquire().Attempt, cmd.GetAcquire().WaitMs = cmd.Request, 9000
+		return cmd
+	}
+	multi := send(1, 1)
+	a := multi.GetAcquire()
+	a.Locks = append(a.Locks, &leasepb.LockRequest{Namespace: "jobs", Lock: "y", Permits: 1})
+	mustApply(t, s, multi)
+	if r := s.Apply(1, 1, forLockGroup(send(2, 2))).Result; r.Code != leasepb.Code_NEEDS_TRANSACTION {
+		t.Fatalf("beside the transaction: %v", r)
+	}
+	for _, lease := range []ID{id, other} { // ends the transaction, and frees the lock
+		op := &leasepb.Release{Lease: lease[:], Multi: true}
+		mustApply(t, s, &leasepb.Command{Op: &leasepb.Command_Release{Release: op}})
+	}
+	atHome := send(2, 3)
+	mustApply(t, s, atHome)
+
+	op := &leasepb.Cancel{
+		Lease: id[:], Lock: &leasepb.LockRef{Namespace: "far", Lock: "x"},
+		Attempt: atHome.Request, Reason: leasepb.CancelReason_CANCEL_CLIENT_GONE,
+	}
+	r := s.Apply(1, 1, &leasepb.Command{Request: atHome.Request, Op: &leasepb.Command_Cancel{Cancel: op}}).Result
+	if isHeld := s.HoldsLock(id, "far", "x"); r.Cancelled || isHeld {
+		t.Errorf("never granted: %v, still held: %v", r.Cancelled, isHeld)
+	}
+}
