@@ -43,6 +43,19 @@ func (s *State) forgetLostLock(l *lease, lock lockName, token uint64) {
 	}
 }
 
+// forgetRegainedLocks removes the lost locks that a mutable lease holds again in this group. A move can bring such a
+// holder here before its grant is confirmed, and a retry of the acquire then skips the confirmation (R29).
+func (s *State) forgetRegainedLocks(l *lease) {
+	if s.format < RegistrationFormat {
+		return
+	}
+	for _, lost := range l.lostLocks {
+		if p := s.lockEntry(l.id, lost.lock); p != nil && !p.isWaiting() {
+			s.forgetLostLock(l, lost.lock, p.token)
+		}
+	}
+}
+
 // lostToken returns the token under which the lease has lost a lock, or 0.
 func (l *lease) lostToken(lock lockName) uint64 {
 	if i := slices.IndexFunc(l.lostLocks, func(o lostLock) bool { return o.lock == lock }); i >= 0 {

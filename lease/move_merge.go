@@ -191,6 +191,7 @@ func (u *moveMerge) resolveReunitedLeases() {
 	var rounds []TransactionID
 	for _, id := range u.reunitedLeases {
 		l := s.mustMutableLease(id)
+		s.forgetRegainedLocks(l)
 		pending := func(of TransactionID, name lockName) bool {
 			t := s.transaction(of)
 			if t == nil || !t.isPending() || t.lease != id || !t.includesLock(name) {
