@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"strings"
@@ -334,6 +335,29 @@ func TestTakeNow(t *testing.T) {
 		t.Error(err)
 	}
 	<-l.Context().Done()
+}
+
+// Only a forced release without a token ends a lock-delay, and that would evict all holders.
+func TestTakeWithATokenSparesOtherHolders(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	var readers [2]*client.Lock
+	for i := range readers {
+		var err error
+		if readers[i], err = patientClient(node).TryLock(t.Context(), client.Shared("jobs/a")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	take := []string{"take", "--addr", node.Addr(), "jobs/a", "--reason", "x", "--token", fmt.Sprint(readers[0].Token())}
+	if status, stdout, stderr := lockd(t, take...); status != cli.ExitOK {
+		t.Fatalf("status %d, %s%s", status, stdout, stderr)
+	}
+	if status, stdout, stderr := lockd(t, append(take, "--now")...); status == cli.ExitOK {
+		t.Errorf("with --now: status %d, %s%s", status, stdout, stderr)
+	}
+	if err := readers[1].Unlock(); err != nil {
+		t.Errorf("the other holder: %v", err)
+	}
 }
 
 // With --now, a closed lock opens.

@@ -74,7 +74,13 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	switch {
 	case taken > 0:
 		return nil
-	case l.ClosedForMillis > 0 && c.now:
+	case l.ClosedForMillis > 0 && len(l.Holders) > 0:
+		// Only a forced release without a token ends a lock-delay, and that would evict these holders.
+		return errors.New("the lock has no such holder; ending its lock-delay would take it from the other holders too: " +
+			"for that, use --now without --token")
+	case l.ClosedForMillis > 0 && !c.now:
+		return errors.New("the lock has no such holder, and is closed by a lock-delay; --now ends that")
+	case l.ClosedForMillis > 0:
 		if err := c.forceRelease(ctx, 0, 0); err != nil {
 			return err
 		}
