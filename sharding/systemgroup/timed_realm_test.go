@@ -179,8 +179,9 @@ func (c *timedRealm) dispatch(e *routing.LeaderRequest, done func(error)) (cance
 		q := e.Question(c.now)
 		c.after(c.roundTrip*3/2+c.of(q), func() {
 			if c.canRespond(e.Group()) {
-				response := c.serve(e.Group(), q)
-				c.after(c.roundTrip/2, func() { step(routing.RequestEvent{Answered: true, Answer: response}) })
+				c.serve(e.Group(), q).Then(func(response proto.Message, err error) {
+					c.after(c.roundTrip/2, func() { step(routing.RequestEvent{Answered: true, Answer: response, Err: err}) })
+				})
 			}
 		})
 	}
@@ -188,13 +189,18 @@ func (c *timedRealm) dispatch(e *routing.LeaderRequest, done func(error)) (cance
 	return func() { hasEnded = true }
 }
 
-func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) proto.Message {
+func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) routing.PendingAnswer {
 	transfer, _ := q.Query.(*shardpb.TransferLeaderQuery)
 	if c.isDown(transfer.GetNode()) && c.now <= c.lastKillAt+2*c.roundTrip+c.of(q) {
-		return &shardpb.SystemApplied{Refused: "the node has died since the controller chose it"}
+		refusal := &shardpb.SystemApplied{Refused: "the node has died since the controller chose it"}
+		return &routing.Promise{IsSettled: true, Answer: refusal}
 	}
 	before := c.nodes[id]
-	response := proto.Clone(c.do(id, q).(proto.Message))
+	result := c.do(id, q)
+	if pending, ok := result.(routing.PendingAnswer); ok {
+		return pending
+	}
+	response := proto.Clone(result.(proto.Message))
 	switch q.Query.(type) {
 	case *shardpb.MembersQuery:
 		m := response.(*shardpb.Members)
@@ -216,7 +222,7 @@ func (c *timedRealm) serve(id consensus.GroupID, q routing.Question) proto.Messa
 			}
 		}
 	}
-	return response
+	return &routing.Promise{IsSettled: true, Answer: response}
 }
 
 func (c *timedRealm) cancelCurrentChange() {
