@@ -37,7 +37,7 @@ var testSuites = []testSuite{
 	{name: "consensus", dir: "consensus", coveredDirs: []string{"consensus"}},
 	{name: "ring", dir: "sharding/ring", coveredDirs: []string{"sharding/ring"}},
 	{name: "routing", dir: "sharding/routing", coveredDirs: []string{"sharding/routing"}},
-	{name: "datagroup", dir: "sharding/datagroup", coveredDirs: []string{"sharding/datagroup"}},
+	{name: "datagroup", dir: "sharding/datagroup", coveredDirs: []string{"lease", "sharding/datagroup"}},
 	{name: "systemgroup", dir: "sharding/systemgroup", coveredDirs: []string{"sharding/systemgroup"}},
 	{name: "sharding", dir: "sharding", coveredDirs: []string{"lease", "consensus", "sharding"}},
 	{
