@@ -467,6 +467,8 @@ func (g *stagedRange) code(c *snapshotCodec) {
 	if hasRecords {
 		if c.isReading {
 			g.exportedRange = &ExportedRange{moveNumber: g.number, state: New()}
+			// The range's own format is not stored. Its import has raised the group to that format at least.
+			g.exportedRange.state.format = c.format
 		}
 		g.exportedRange.codeRecords(c)
 	}

@@ -72,6 +72,7 @@ func furnish(t *testing.T) *script {
 		"acquire coming/x c1 key=k22",
 		"acquire coming/x c2 oneshot ns=coming wait=5s attempt=1/22",
 		"prepare 13 coming/y a",
+		"force coming/y", // a barrier, which only format 6 allows
 		"freeze 101 coming",
 		"export 101",
 		"group a",
