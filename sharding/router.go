@@ -3,7 +3,6 @@ package sharding
 import (
 	"cmp"
 	"context"
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -20,10 +19,9 @@ import (
 // a request whose answer was lost (R27). Its methods may be called from any goroutine.
 // Those with a context wait a while for the first topology of a node that has just started, and then fail.
 type Router struct {
-	core       *Core
-	log        zerolog.Logger
-	stopping   chan struct{} // closed when waiting requests must end
-	runnerPool sync.Pool
+	core     *Core
+	log      zerolog.Logger
+	stopping chan struct{} // closed when waiting requests must end
 }
 
 func newRouter(c *Core, log zerolog.Logger) *Router {
@@ -172,38 +170,13 @@ func (r *Router) applySystemCommand(ctx context.Context, cmd *shardpb.SystemComm
 	return finishRequest(ctx, r, e, answer, err)
 }
 
-// clientRunner runs a request for which a client's goroutine waits.
-type clientRunner struct {
-	*routing.RequestRunner
-	ended chan error
-}
-
 // runRequest runs a request until it has ended. It returns an error only if the request
 // could not start or lost its group; all other errors belong to the request's job.
 func (r *Router) runRequest(ctx context.Context, e *routing.LeaderRequest) error {
 	if e.Waits() && isChannelClosed(r.stopping) {
 		return routing.ErrStopping
 	}
-	run, ok := r.runnerPool.Get().(*clientRunner)
-	if !ok {
-		ended := make(chan error, 1)
-		run = &clientRunner{r.core.NewRunner(func(err error) { ended <- err }), ended}
-	}
-	run.Start(e)
-	gone, stopping := ctx.Done(), r.stopping
-	for {
-		select {
-		case err := <-run.ended:
-			r.runnerPool.Put(run)
-			return err
-		case <-gone:
-			gone = nil
-			run.Tell(routing.RequestEvent{Gone: ctx.Err()})
-		case <-stopping:
-			stopping = nil
-			run.Tell(routing.RequestEvent{Stopping: true})
-		}
-	}
+	return r.core.RunAndWait(ctx, e, r.stopping)
 }
 
 func isChannelClosed(c <-chan struct{}) bool {

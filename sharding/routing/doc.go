@@ -8,8 +8,8 @@
 //     request says.
 //   - One table, in retry_table.go, decides what follows each response: a retry, the result, "not
 //     done" or "unknown".
-//   - A Call carries one question to a replica, on this node or another. A leader that does not know
-//     the answer yet returns a PendingAnswer.
+//   - A Call is one send to a replica, on this node or another. There, a ReplicaCall waits for the
+//     response: a leader that does not know it yet returns a PendingAnswer.
 //
 // A command that may have been applied is sent again under the same number, by which its group
 // remembers the outcome (R27). No lease id is used for two leases. A command names the term of the leader that it is

@@ -11,9 +11,13 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// ReplicaCall is a command or a query for a replica of this node. The caller is a client of this
-// node, or another node. Its fields belong to the group's goroutine, on which answered is called;
-// only an error that comes before the group was reached is delivered by the caller's goroutine.
+// ReplicaCall is the receiving end of a command or a query for a replica of this node. The caller is a client of this
+// node, or another node. It turns what the state machine returns into one response, which for a queued acquire comes
+// long after the entry was applied. It also remembers a cancellation that arrives before the entry is applied, which
+// would otherwise leave a waiter in the queue for a client that has gone.
+//
+// Its fields belong to the group's goroutine, on which Answered is called; only an error that comes before the group
+// was reached is delivered by the caller's goroutine.
 type ReplicaCall struct {
 	Replica                 GroupClient
 	Answered                func(answer proto.Message, err error)
@@ -73,8 +77,11 @@ func (c *ReplicaCall) Abandon() {
 	}
 }
 
-// Call sends the question of a leader request to its target. Its funcs are made once, so
-// that a call that is used again allocates no memory.
+// Call is the sending end of one send of a leader request, to this node's replica or over the network. A request can
+// have several sends outstanding, even in different groups. The Call identifies each, so that a late response is not
+// taken for the response to the latest send, and so that each is cancelled where it went.
+//
+// Its funcs are made once, so that a call that is used again allocates no memory.
 type Call struct {
 	ReplicaCall
 	group        consensus.GroupID

@@ -17,14 +17,18 @@ import (
 // from starting. cancel tells that the answer is not needed any more.
 type Dispatch func(e *LeaderRequest, done func(error)) (cancel func())
 
-// Message is the job of a request between groups. It is repeated until it is answered, except
-// an acquire that may have been applied: only a transaction keeps a late copy from being granted.
+// Message is the job of a request between groups. It is retried until it has a response or its deadline passes.
+//
+// An acquire belongs in a client's command, which its group remembers (R27). As a Message, it fails with
+// api.ErrOutcomeUnknown when a send may have been applied, because a late copy could be granted again.
 type Message struct {
 	Command *leasepb.Command
 	Query   proto.Message
 	answer  proto.Message
 	err     error
 	// MaybeDone: the command may have been applied, though its answer did not arrive.
+	//
+	// Deprecated: Assume that any Message that fails may have been applied.
 	MaybeDone bool
 }
 
@@ -42,14 +46,17 @@ func (m *Message) buildRequest(time.Duration, Target) Question {
 
 // handleResponse implements job.
 func (m *Message) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
-	st := delivering
-	if m.Command.GetAcquire() != nil {
-		st = deliveringOnce
-	}
 	switch r.kind {
-	case lost, movedInQueue, rejected, interrupted:
+	case lost, movedInQueue, rejected:
+		m.MaybeDone = true
+		if m.Command.GetAcquire() != nil {
+			m.err = r.errorFor(failUnknown)
+			return true
+		}
+	case interrupted:
 		m.MaybeDone = true
 	}
+	st := delivering
 	a := st.advance(now, s, r)
 	if a == complete {
 		m.answer = r.message

@@ -18,7 +18,8 @@ import (
 type RequestRunner struct {
 	requests *Requests
 	done     func(error)
-	timer    Timer // nil until the first question
+	ended    chan error // receives the argument of done, in a runner of RunAndWait
+	timer    Timer      // nil until the first question
 
 	mu      sync.Mutex
 	request *LeaderRequest // nil if none runs
@@ -51,6 +52,34 @@ func (c *Requests) Run(e *LeaderRequest, done func(error)) (cancel func()) {
 	r := c.NewRunner(done)
 	r.Start(e)
 	return func() { r.Tell(RequestEvent{Gone: context.Canceled}) }
+}
+
+// RunAndWait runs a request, and blocks until it has completed. The error is the one that NewRunner describes.
+//
+// If ctx is cancelled or stopping is closed, the request is notified once, and RunAndWait continues to wait: only the
+// request can find out whether it had an effect.
+func (c *Requests) RunAndWait(ctx context.Context, e *LeaderRequest, stopping <-chan struct{}) error {
+	r, ok := c.idleRunners.Get().(*RequestRunner)
+	if !ok {
+		ended := make(chan error, 1)
+		r = c.NewRunner(func(err error) { ended <- err })
+		r.ended = ended
+	}
+	r.Start(e)
+	gone := ctx.Done()
+	for {
+		select {
+		case err := <-r.ended:
+			c.idleRunners.Put(r)
+			return err
+		case <-gone:
+			gone = nil
+			r.Tell(RequestEvent{Gone: ctx.Err()})
+		case <-stopping:
+			stopping = nil
+			r.Tell(RequestEvent{Stopping: true})
+		}
+	}
 }
 
 // Start begins a request. The one before must have ended.

@@ -52,6 +52,8 @@ type Requests struct {
 	Peers        PeerCaller
 	// Closed is set when the node's groups have stopped. It ends the requests that still run.
 	Closed atomic.Bool
+
+	idleRunners sync.Pool // of *RequestRunner, for RunAndWait
 }
 
 // NewRequests returns the Requests of a process that has no topology yet.

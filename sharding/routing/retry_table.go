@@ -43,8 +43,6 @@ const (
 	updateInDoubt
 	// delivering: a Message between groups. Its sender assumes nothing if it fails.
 	delivering
-	// deliveringOnce: a Message with an acquire. No group remembers it, so a late copy could be granted again.
-	deliveringOnce
 
 	// finished is the final state. It has no rows.
 	finished
@@ -183,13 +181,12 @@ var retryTable = []struct {
 	{in{updateInDoubt}, on{overloaded, abandoned}, failUnknown, finished},
 
 	// Messages between groups are retried until their deadline.
-	{in{delivering, deliveringOnce}, on{result}, complete, finished},
-	{in{delivering, deliveringOnce}, on{unexpected, abandoned, interrupted}, fail, finished},
-	{in{delivering, deliveringOnce}, on{unblocked}, resend, unchanged},
-	{in{delivering, deliveringOnce}, on{wrongGroup}, followMove, unchanged},
-	{in{delivering, deliveringOnce}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
+	{in{delivering}, on{result}, complete, finished},
+	{in{delivering}, on{unexpected, abandoned, interrupted}, fail, finished},
+	{in{delivering}, on{unblocked}, resend, unchanged},
+	{in{delivering}, on{wrongGroup}, followMove, unchanged},
+	{in{delivering}, on{notApplied, unsupported, overloaded, blocked}, findLeader, unchanged},
 	{in{delivering}, on{lost, movedInQueue, rejected}, findLeader, unchanged},
-	{in{deliveringOnce}, on{lost, movedInQueue, rejected}, failUnknown, finished},
 
 	// No job classifies a response like this in these states.
 	{in{sending, inDoubt}, on{registered, leaseEnded, waitOver}, failUnknown, finished},
@@ -205,9 +202,9 @@ var retryTable = []struct {
 	{in{confirming, confirmingInDoubt}, on{ambiguous, replayed}, failUnknown, finished},
 	{in{verifying}, on{unconfirmed, leaseEnded}, failUnknown, finished},
 	{in{cancelling, undoing}, on{replayed, unconfirmed, leaseEnded}, failUnknown, finished},
-	{in{updating, updateInDoubt, delivering, deliveringOnce}, on{waitOver}, failUnknown, finished},
+	{in{updating, updateInDoubt, delivering}, on{waitOver}, failUnknown, finished},
 	{
-		in{reading, updating, updateInDoubt, delivering, deliveringOnce},
+		in{reading, updating, updateInDoubt, delivering},
 		on{ambiguous, replayed, unconfirmed, leaseEnded, registered, spansGroups, needsRegistration, needsTransaction},
 		failUnknown, finished,
 	},

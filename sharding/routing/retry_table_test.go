@@ -18,7 +18,7 @@ var stateNames = [finished]string{
 	registering: "registering", registeringInDoubt: "registeringInDoubt", confirming: "confirming",
 	confirmingInDoubt: "confirmingInDoubt", undoing: "undoing",
 	verifying: "verifying", cancelling: "cancelling", reading: "reading", updating: "updating",
-	updateInDoubt: "updateInDoubt", delivering: "delivering", deliveringOnce: "deliveringOnce",
+	updateInDoubt: "updateInDoubt", delivering: "delivering",
 }
 
 var kindNames = [responseKinds]string{
