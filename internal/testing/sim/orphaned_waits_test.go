@@ -92,6 +92,7 @@ func TestReferenceModelReportsOrphanedWaits(t *testing.T) {
 	}{
 		{"nothing", func(*Sim) {}, true},
 		{"another request of the lease", func(s *Sim) { s.noteOpenCall(acquireOf("other")) }, false},
+		{"a late Prepare", func(s *Sim) { s.noteLatePrepare(&leasepb.Prepare{Acquire: acquireOf("").GetAcquire()}) }, false},
 		{"an election", func(s *Sim) { s.reference.groupRecord(1).lastLeaderAt = s.now }, false},
 		{"a fault", func(s *Sim) { s.reference.lastDisturbedAt = s.now }, false},
 	} {

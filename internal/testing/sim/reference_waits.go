@@ -46,6 +46,12 @@ func (s *Sim) noteOpenCall(cmd *leasepb.Command) (end func()) {
 	})
 }
 
+// noteLatePrepare counts a duplicate of a Prepare as a request that has just ended. It can queue a transaction that is
+// long over, and the participant needs the usual time to find that out (R12).
+func (s *Sim) noteLatePrepare(p *leasepb.Prepare) {
+	s.reference.leaseLifetime(lease.IDFromBytes(p.Acquire.Lease)).acquires.lastEndedAt = s.now
+}
+
 // checkAllWaits checks every queue entry. It is called periodically.
 func (w *referenceModel) checkAllWaits() {
 	if w.sim.isDisturbed() {

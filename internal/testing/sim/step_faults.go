@@ -144,8 +144,13 @@ func (s *Sim) proposeDuplicate(group consensus.GroupID, data []byte, probability
 		for _, n := range s.nodes {
 			if g := n.hostedGroups[group]; n.bootID != 0 && !n.load.isPaused && g != nil && g.status.IsLeading {
 				s.eventCounts["late duplicates"]++
-				if cmd, err := lease.DecodeCommand(data); err == nil && moveOfCommand(cmd) != nil {
+				switch cmd, err := lease.DecodeCommand(data); {
+				case err != nil:
+					s.reportViolation("an applied entry cannot be decoded again: %v", err)
+				case moveOfCommand(cmd) != nil:
 					s.eventCounts["late duplicates of steps of moves"]++
+				case cmd.GetPrepare() != nil:
+					s.noteLatePrepare(cmd.GetPrepare())
 				}
 				g.Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
 				return
