@@ -70,7 +70,9 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 	if cmd.LockGroupDecision != 0 {
 		return s.acquireForRemoteLease(cmd.Acquire)
 	}
-	s.noteAcquireOfEarlierFormat(cmd.Acquire)
+	if refusal := s.refuseNewKeyAtHome(cmd.Acquire); refusal != nil {
+		return refusal
+	}
 	return s.applyAcquire(cmd.Acquire, IDFromBytes(cmd.Lease), false)
 }
 

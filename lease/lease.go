@@ -95,7 +95,7 @@ type lease struct {
 	// the namespaces that it lists (lease_register.go).
 	isRegistered bool
 	// keysAreWithLocks is set if the lease was created under RegistrationFormat or later, so that none of its
-	// acquires for one namespace has a key or a transaction in the home group.
+	// acquires for one other namespace has a key in the home group.
 	keysAreWithLocks bool
 	// remoteNamespaces are the namespaces of other groups in which the lease may hold
 	// locks (R11). For a remote lease, they are the namespaces of this group in which it

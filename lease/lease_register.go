@@ -161,16 +161,27 @@ func (s *State) hasKeyAtHome(l *lease, key *leasepb.IdempotencyKey) bool {
 	return s.keyRecord(l.id.HomeHash(), hash) != nil
 }
 
-// noteAcquireOfEarlierFormat treats a lease as old if a node that has not learned of RegistrationFormat yet sends a
-// keyed acquire to its home. The retry may be served by a node that has.
-func (s *State) noteAcquireOfEarlierFormat(cmd *leasepb.Acquire) {
+// refuseNewKeyAtHome refuses an acquire without ForLockGroup whose key belongs with its locks, where another try may
+// have stored it (R8). It comes from a node that has not learned of RegistrationFormat yet, or it was sent home to a
+// key or a transaction that is gone. The refusal has no ticket, because only the group of the locks issues them.
+//
+// A key is first stored with the locks only after an entry of RegistrationFormat in the home group: Register, or the
+// acquire itself. So it does not matter which of the two groups raises its format first.
+func (s *State) refuseNewKeyAtHome(cmd *leasepb.Acquire) *leasepb.Result {
 	entry := s.scratch.command
-	if entry.Key == nil || entry.Format != SessionFormat || !IsForOneNamespace(cmd) {
-		return
+	isFromNode := entry.Format >= OldestFormat
+	if s.format < RegistrationFormat || entry.Key == nil || !isFromNode || !IsForOneNamespace(cmd) {
+		return nil
 	}
-	if l := s.liveLease(IDFromBytes(cmd.Lease)); l != nil && l.keysAreWithLocks {
-		s.mutableLease(l).keysAreWithLocks = false
+	l := s.liveLease(IDFromBytes(cmd.Lease))
+	if refuseEndedOrFenced(l) != nil || HashNamespace(cmd.Locks[0].Namespace) == l.id.HomeHash() {
+		return nil
 	}
+	wasSentHome := entry.Format >= RegistrationFormat && !l.keysAreWithLocks
+	if wasSentHome && s.overlappingTransaction(l, convertAll(cmd.Locks, newRequestedLock)) != nil {
+		return nil // see refuseBesideTransaction
+	}
+	return refuseWith(leasepb.Code_NEEDS_REGISTRATION, "the group of the locks stores the idempotency key")
 }
 
 // scopedKey returns the key under which an acquire is stored. A key belongs to the home namespace of the lease. If it

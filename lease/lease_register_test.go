@@ -175,18 +175,18 @@ func TestR29KeyOfAnEarlierFormatIsFoundAtHome(t *testing.T) {
 	mustApply(t, s, forLockGroup(farAcquire(id, "unkeyed")))
 }
 
-// R8: the nodes learn of a new format one after the other, and the group may be the first.
-func TestR29KeyFromALaggingNodeIsFoundAtHome(t *testing.T) {
+// R8: the nodes learn of a new format one after the other, and the group may be the first. It has the lease and the
+// lock, but a move may separate them, so the key belongs with the lock.
+func TestR29KeyFromALaggingNodeIsStoredWithTheLock(t *testing.T) {
 	id, s := numberedLease(1), New()
 	mustApply(t, s, ownAll())
 	mustApply(t, s, createCommand(id))
-	first := withTestKey('a', farAcquire(id, "x"))
-	first.Format = RegistrationFormat - 1
-	mustApply(t, s, first)
-	retry := forLockGroup(withTestKey('a', farAcquire(id, "x")))
-	if r := s.Apply(1, 1, retry).Result; r.Code != leasepb.Code_NEEDS_TRANSACTION {
-		t.Errorf("the retry: %v", r)
-	}
+	requireCode(t, "the first send", s, keyedTry(id, RegistrationFormat-1, 1), leasepb.Code_NEEDS_REGISTRATION)
+	requireCode(t, "the next send", s, forLockGroup(keyedTry(id, 0, 1)), leasepb.Code_OK)
+
+	inHomeNamespace := withTestKey('b', acquireCommand(id, "x", 0))
+	inHomeNamespace.Format = RegistrationFormat - 1
+	requireCode(t, "a lock of the home namespace", s, inHomeNamespace, leasepb.Code_OK)
 }
 
 // R26: a backup has the registrations of a lease, and the restored cluster must not grant it locks under them.

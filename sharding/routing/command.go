@@ -172,6 +172,10 @@ func (j *command) handleResponse(now time.Duration, s *leaderSearch, r response)
 		j.earlyRead = nil // Register can start the TTL of a one-shot lease
 		s.moveTo(j.leaseHash())
 	case sendRegistered:
+		if !j.acquire.ForLockGroup { // the home group has refused the key, so the registration has no ticket (R29)
+			j.cmd.Format = max(j.cmd.Format, lease.RegistrationFormat)
+			j.acquire.ForLockGroup, j.acquire.Registration = true, nil
+		}
 		s.moveTo(lease.KeyHomeHash(j.cmd))
 	case sendHome:
 		j.acquire.ForLockGroup, j.acquire.Registration = false, nil

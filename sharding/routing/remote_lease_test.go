@@ -192,6 +192,25 @@ func TestR29OldKeysAndOldClustersUseTheHomeGroup(t *testing.T) {
 	}
 }
 
+// R8: a node that has not learned of the format yet continues in the group of the lock if the home refuses its key.
+func TestR29LaggingNodeContinuesWithTheLock(t *testing.T) {
+	cmd := withLease(0)
+	cmd.Key = aKey(1)
+	r := newAcquireRig(t, lease.RegistrationFormat-1, cmd)
+	r.requireCommand(r.home)
+	r.respond(&leasepb.Result{Code: leasepb.Code_NEEDS_REGISTRATION})
+	r.requireCommand(r.home)
+	r.respond(&leasepb.Result{Registration: &leasepb.Registration{Number: 7}})
+	sent := r.requireCommand(r.lockGroup)
+	if a := sent.GetAcquire(); sent.Format != lease.RegistrationFormat || !a.ForLockGroup || a.Registration != nil {
+		t.Fatalf("sent %v", sent)
+	}
+	r.respond(&leasepb.Result{IsLeaseRemote: true, Grants: []*leasepb.Grant{{Token: grantedToken}}})
+	r.requireRead()
+	r.respond(&leasepb.Result{})
+	r.requireEnd(nil)
+}
+
 // S6, R24: the read that overlaps an acquire counts only if nothing has happened to the lock since it began.
 func TestR29EarlyRead(t *testing.T) {
 	for name, c := range map[string]struct {
