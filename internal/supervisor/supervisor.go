@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -128,7 +129,7 @@ type Limits struct {
 	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
 	// the time until SIGKILL.
 	OnExpiry func(left time.Duration)
-	// Report gets messages about processes that are stopped early, or cannot be stopped.
+	// Report gets messages about processes that are stopped early, or cannot be stopped or signalled.
 	Report func(text string)
 }
 
@@ -194,16 +195,23 @@ func (s *Supervisor) start(cmd *exec.Cmd, report func(string), onStop func(stopp
 }
 
 // deliver sends a signal to the processes that would have got it if the command had run in the watchdog's place.
-// Errors mean that they have exited, or belong to another user, which checkOwnersIfDue reports.
+// It reports each failure, unless the process has already exited.
 func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *run) {
+	check := func(target string, err error) {
+		if err != nil && !errors.Is(err, syscall.ESRCH) && !errors.Is(err, os.ErrProcessDone) {
+			r.Report(fmt.Sprintf("the signal %v was not forwarded to %s: %v", received.Signal, target, err))
+		}
+	}
 	switch {
 	case received.isForGroup && s.group != 0: // they are in that group, and have it already
-	case r.hasExited:
-		r.signal(received.Signal) // the user is waiting for the processes that it left behind
+	case r.hasExited: // the user is waiting for the processes that it left behind
+		for _, p := range r.list() {
+			check("process "+p.String(), syscall.Kill(p.id, received.Signal))
+		}
 	case s.group == 0 && (received.isForGroup || received.Signal == syscall.SIGCONT):
-		_ = syscall.Kill(-command.Pid, received.Signal)
+		check("the command's process group", syscall.Kill(-command.Pid, received.Signal))
 	default:
-		_ = command.Signal(received.Signal)
+		check("the command", command.Signal(received.Signal))
 	}
 }
 

@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -63,6 +64,39 @@ func TestCommandIsKilledWhenThePermissionIsOver(t *testing.T) {
 	<-d.allGone
 	if status := r.exitStatus(); status != StatusExpired {
 		t.Errorf("status %d", status)
+	}
+}
+
+func TestFailureToForwardASignalIsReported(t *testing.T) {
+	const invalid = syscall.Signal(127) // fails even for root
+	for target, tt := range map[string]struct{ isForGroup, hasExited bool }{
+		"the command:":                 {false, false},
+		"the command's process group:": {true, false},
+		"process ":                     {false, true},
+	} {
+		var reports []string
+		report := func(text string) { reports = append(reports, text) }
+		cmd := exec.Command("sleep", "60")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		d, err := startDescendants(cmd, report, func(bool) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := newRun(Limits{Report: report}, d, 0)
+		r.hasExited = tt.hasExited
+		deliver := func(s syscall.Signal) { new(Supervisor).deliver(forwardedSignal{s, tt.isForGroup}, cmd.Process, r) }
+
+		deliver(invalid)
+		if len(reports) != 1 || !strings.Contains(reports[0], "was not forwarded to "+target) {
+			t.Errorf("%s a failure gives the reports %q", target, reports)
+		}
+		reports = nil
+		deliver(syscall.SIGKILL)
+		<-d.allGone
+		deliver(0)
+		if len(reports) != 0 {
+			t.Errorf("%s a success and an exited process give the reports %q", target, reports)
+		}
 	}
 }
 
