@@ -121,6 +121,18 @@ func writeFormat(t *testing.T) {
 		"drop jobs g2 ns=far",
 		"register far p1 ticket=3",
 		"regained jobs/p1 p1 token=900",
+		// A trim that removes an idle registration, and one that spares a waiter.
+		"acquire jobs/t1 t1 ns=far here ticket=900 number=8",
+		"release jobs/t1 t1",
+		"trim jobs t1 decision=8",
+		"trim jobs g1 decision=7",
+		// A barrier that stays, with a request behind it, and one that its forced release ends.
+		"acquire jobs/b1:shared,jobs/b2:shared t2 ns=far here ticket=900 number=9",
+		"force jobs/b1 reason=stuck",
+		"acquire jobs/b1:shared t3 oneshot wait=9s attempt=1/60",
+		"force jobs/b2 reason=stuck",
+		"release jobs/b2 t2",
+		"force jobs/b2 reason=stuck",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -135,6 +147,9 @@ func writeFormat(t *testing.T) {
 		"freeze 104 other",
 	} {
 		s.command(line)
+	}
+	if !s.state.HasBarrier("jobs", "b1") || s.state.HasBarrier("jobs", "b2") {
+		t.Fatal("want a barrier on jobs/b1, and none on jobs/b2")
 	}
 	kinds := make(map[string]bool)
 	var log strings.Builder
