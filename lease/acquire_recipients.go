@@ -124,7 +124,8 @@ func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released boo
 		s.setRecipients(p, append(append(trackedAttempts(nil), p.recipients[:i]...), p.recipients[i+1:]...))
 		return false
 	}
-	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)})
+	cause := endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)}
+	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, cause)
 	return true
 }
 

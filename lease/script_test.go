@@ -909,12 +909,18 @@ type call struct {
 	options map[string]string
 }
 
+// flagWords are the options that have no value.
+var flagWords = []string{
+	"here", "brief", "old", "oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged",
+	"stays", "numbered",
+}
+
 func parseCall(t *testing.T, line string) call {
 	words := strings.Fields(line)
 	c := call{t: t, verb: words[0], options: make(map[string]string)}
 	for _, word := range words[1:] {
 		name, value, isOption := strings.Cut(word, "=")
-		if isOption || word == "here" || word == "brief" || word == "old" || slices.Contains([]string{"oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged", "stays", "numbered"}, word) {
+		if isOption || slices.Contains(flagWords, word) {
 			c.options[name] = value
 		} else {
 			c.args = append(c.args, word)

@@ -122,7 +122,9 @@ func (c *stateChecker) checkLease(l *lease) {
 	}
 	switch {
 	case l.endRecord != nil:
-		c.require(l.endRecord.unfinishedNumber != 0 && l.endRecord.unfinishedNumber <= s.counter && !l.ttlStarted && l.endRecord.id == l.id && l.endRecord.unacknowledged.len() == 0, "lease %v has ended, and its record is malformed", l.id)
+		c.require(l.endRecord.unfinishedNumber != 0 && l.endRecord.unfinishedNumber <= s.counter &&
+			!l.ttlStarted && l.endRecord.id == l.id && l.endRecord.unacknowledged.len() == 0,
+			"lease %v has ended, and its record is malformed", l.id)
 		c.checkEndKey(l.endRecord)
 	case !l.ttlStarted:
 		c.require(l.isOneShot && uses.held == 0 && l.remoteNamespaces.len() == 0, "lease %v has no running TTL", l.id)

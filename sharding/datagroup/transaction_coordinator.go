@@ -278,13 +278,14 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	if queueWait > 0 {
 		timeout = queuedPrepareTimeout
 	}
-	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, func(now time.Duration, answer *leasepb.Result, _ error) {
+	onVote := func(now time.Duration, answer *leasepb.Result, _ error) {
 		p.openPrepare = nil
 		l.observePhase(phasePrepare, now-began)
 		if l.coordinator.transactionAttempts[d.transaction.ID] == d && !d.deciding {
 			d.handleVote(now, p, answer)
 		}
-	})
+	}
+	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
 }
 
 // handleVote handles a participant's answer, or nil if it did not reply in time.

@@ -52,9 +52,13 @@ func (s *Sim) trackedAcquire(owner string) *trackedAcquire {
 func (s *Sim) checkAndRecordEvent(a *trackedAcquire, e *lease.Event) {
 	// A participant learns of the commit before it learns of the lease's end, so it can
 	// still carry out the grant.
-	over := s.reference.grantRecord(grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}).isDecided && s.reference.leaseLifetime(e.Lease).endedAt != 0
-	if (a.answeredNotDone || a.isWithdrawn) && (e.Type == leasepb.EventType_EVENT_QUEUED && !a.mayBeTransaction || e.Type == leasepb.EventType_EVENT_ACQUIRED && !over) {
-		s.reportViolation("S6: acquire %s was refused or withdrawn, and later took effect: event %s of %s/%s", e.Owner, e.Type, e.Namespace, e.Lock)
+	over := s.reference.grantRecord(grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}).isDecided &&
+		s.reference.leaseLifetime(e.Lease).endedAt != 0
+	tookEffect := e.Type == leasepb.EventType_EVENT_QUEUED && !a.mayBeTransaction ||
+		e.Type == leasepb.EventType_EVENT_ACQUIRED && !over
+	if (a.answeredNotDone || a.isWithdrawn) && tookEffect {
+		s.reportViolation("S6: acquire %s was refused or withdrawn, and later took effect: event %s of %s/%s",
+			e.Owner, e.Type, e.Namespace, e.Lock)
 	}
 	if e.Type == leasepb.EventType_EVENT_QUEUED || e.Type == leasepb.EventType_EVENT_CANCELLED || e.Lock == pacedLockName {
 		return
@@ -62,7 +66,8 @@ func (s *Sim) checkAndRecordEvent(a *trackedAcquire, e *lease.Event) {
 	kind := history.EventType(strings.ToLower(strings.TrimPrefix(e.Type.String(), "EVENT_")))
 	s.world.History.RecordOperation(history.Operation{
 		Client: -1, Kind: history.KindEvent, EventType: kind, Namespace: e.Namespace, Lock: e.Lock, Lease: e.Lease.String(),
-		Owner: users.IdentifyingOwner(e.Owner), Requested: history.RequestedMode{Mode: historyMode(e.Mode)}, Token: int64(e.Token), ReturnedAt: int64(s.now), Outcome: history.OutcomeDone,
+		Owner: users.IdentifyingOwner(e.Owner), Requested: history.RequestedMode{Mode: historyMode(e.Mode)},
+		Token: int64(e.Token), ReturnedAt: int64(s.now), Outcome: history.OutcomeDone,
 	})
 }
 
@@ -94,7 +99,8 @@ func (s *Sim) checkAbandonedRequest(n *simulatedNode, owner string, cmd *leasepb
 			return
 		}
 		if a.queueEntryCount > 0 {
-			s.reportViolation("R13: %s after its client disconnected, acquire %s still has %d queue entries", soon, owner, a.queueEntryCount)
+			s.reportViolation("R13: %s after its client disconnected, acquire %s still has %d queue entries",
+				soon, owner, a.queueEntryCount)
 		}
 		for _, held := range a.heldLocks {
 			if held > 0 && cmd.Key == nil {
@@ -116,7 +122,8 @@ func (s *Sim) checkAnswer(n *simulatedNode, cmd *leasepb.Command, by string, o *
 		for _, g := range o.result.Grants {
 			k := grantKey{lockName{g.Namespace, g.Lock}, lease.IDFromBytes(o.result.Lease), g.Token}
 			if known := s.reference.grantRecord(k); !known.wasGranted && !known.isDecided {
-				s.reportViolation("node %d answers that %s/%s was granted to %s with token %d, which never was", n.id, g.Namespace, g.Lock, lease.IDFromBytes(o.result.Lease), g.Token)
+				s.reportViolation("node %d answers that %s/%s was granted to %s with token %d, which never was",
+					n.id, g.Namespace, g.Lock, lease.IDFromBytes(o.result.Lease), g.Token)
 			}
 		}
 	case history.OutcomeRefused, history.OutcomeBlocked, history.OutcomeLeaseGone, history.OutcomeNotDone, history.OutcomeRejected:
@@ -124,7 +131,8 @@ func (s *Sim) checkAnswer(n *simulatedNode, cmd *leasepb.Command, by string, o *
 			return
 		}
 		if held, isQueued := s.effectsOf(a, lease.IDFromBytes(acquire.Lease)); held != 0 || isQueued {
-			s.reportViolation("S6: node %d answers %s to acquire %s, which holds %d locks and has %d queue entries", n.id, o.kind, by, held, a.queueEntryCount)
+			s.reportViolation("S6: node %d answers %s to acquire %s, which holds %d locks and has %d queue entries",
+				n.id, o.kind, by, held, a.queueEntryCount)
 		}
 		a.answeredNotDone = true
 	}
@@ -174,10 +182,12 @@ func (s *Sim) checkWaitTime(n *simulatedNode, cmd *leasepb.Command, began, wait 
 	if s.now-began >= least {
 		return
 	}
-	id, owner := lease.IDFromBytes(cmd.GetAcquire().GetLease()), cmp.Or(cmd.GetAcquire().GetOwner(), cmd.GetAcquire().GetOneShot().GetOwner())
+	id := lease.IDFromBytes(cmd.GetAcquire().GetLease())
+	owner := cmp.Or(cmd.GetAcquire().GetOwner(), cmd.GetAcquire().GetOneShot().GetOwner())
 	// A request with an idempotency key can wait under the lease of an earlier attempt.
 	if max(s.reference.leaseLifetime(id).stoppedWaitingAt, s.trackedAcquire(owner).stoppedWaitingAt) >= began {
 		return
 	}
-	s.reportViolation("R13: node %d answers %s to a request of lease %s with a wait of %s after only %s", n.id, o.kind, id, wait, s.now-began)
+	s.reportViolation("R13: node %d answers %s to a request of lease %s with a wait of %s after only %s",
+		n.id, o.kind, id, wait, s.now-began)
 }
