@@ -116,7 +116,8 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 		return s.repeatGrant(&a)
 	case a.existingRequest != nil:
 		return s.joinRequest(&a)
-	case l != nil && (l.uses.total()+a.missingCount > maxLockEntriesPerLease || !l.isRemote && l.uses.total()+l.remoteNamespaces.len()+a.missingCount > maxNamespacesAfterMoves):
+	case l != nil && (l.uses.total()+a.missingCount > maxLockEntriesPerLease ||
+		!l.isRemote && l.uses.total()+l.remoteNamespaces.len()+a.missingCount > maxNamespacesAfterMoves):
 		return refuseTooMany()
 	}
 	if l == nil {
