@@ -88,6 +88,7 @@ func (s *Server) acquireKey(w http.ResponseWriter, r *http.Request, key string, 
 	id := s.sessionLease(r, m.session)
 	_, err = s.execute(r, &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
 		Lease: id[:], Locks: []*leasepb.LockRequest{{Namespace: s.cfg.Namespace, Lock: key, Permits: 1}}, Metadata: m.pairs(),
+		IsFinal: true, // after a lost response, api.Lock relies on a key that shows its session (R13)
 	}}})
 	switch {
 	case errors.As(err, new(*lease.LockHeldError)), errors.Is(err, lease.ErrReserved):

@@ -41,10 +41,14 @@ func (cmd acquire) validate() string {
 	if cmd.ForLockGroup && (!IsForOneNamespace(cmd.Acquire) || cmd.LockGroupDecision != 0) {
 		return "an acquire for the group of the locks names several namespaces, or has no lease"
 	}
+	isAtHome := IDFromBytes(cmd.Lease).HomeHash() == HashNamespace(cmd.Locks[0].Namespace)
+	if cmd.IsFinal && (!isAtHome || len(cmd.Locks) > 1 || cmd.WaitMs > 0) {
+		return "a final acquire waits, or names other locks than one in the home namespace"
+	}
 	if cmd.OneShot == nil {
 		return ""
 	}
-	if IDFromBytes(cmd.Lease).HomeHash() != HashNamespace(cmd.Locks[0].Namespace) {
+	if !isAtHome {
 		return "the lease id does not belong to the namespace of the first lock"
 	}
 	return validateNewLease(cmd.OneShot)
@@ -324,7 +328,10 @@ func (s *State) leaseForAcquire(a *acquireContext) *lease {
 func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 	l := s.leaseForAcquire(a)
 	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
-	to := s.rememberedRecipients(trackedAttempts{a.trackedAttempt()})
+	var to trackedAttempts
+	if !s.isFinal(a.cmd) {
+		to = s.rememberedRecipients(trackedAttempts{a.trackedAttempt()})
+	}
 	for _, w := range s.scratch.requestedLocks {
 		var p *lockEntry
 		if w.needsGrant {

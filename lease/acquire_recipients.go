@@ -19,7 +19,15 @@ const GraceFormat = 6
 // is answered with the same grant.
 //
 // A holder without recipients stays until it is released or its lease ends. It has none if another request
-// of the lease relies on the lock, or if it was granted under an Idempotency-Key before GraceFormat.
+// of the lease relies on the lock, if its acquire was final, or if it was granted under an Idempotency-Key before
+// GraceFormat.
+
+// FinalAcquireFormat is the first format in which an acquire can ask for a grant that is never taken back (R13).
+const FinalAcquireFormat = 6
+
+func (s *State) isFinal(cmd *leasepb.Acquire) bool {
+	return cmd.IsFinal && s.format >= FinalAcquireFormat
+}
 
 // rememberedRecipients returns the recipients that a new holder records.
 func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
@@ -69,6 +77,8 @@ func (s *State) noteRepeatedGrant(p *lockEntry, a *acquireContext) {
 	w := a.trackedAttempt()
 	i := p.recipients.indexOfAttempt(w.attemptID)
 	switch {
+	case s.isFinal(a.cmd):
+		s.clearRecipients(p)
 	case i < 0 && w.keyHash != nil && !w.hasIdempotencyKey() && len(p.recipients) > 0 && len(p.recipients) < maxAttemptsPerRequest:
 		s.setRecipients(p, append(slices.Clip(p.recipients), w.asRecipient()))
 	case i < 0 || w.hasIdempotencyKey():

@@ -37,3 +37,42 @@ func TestR13LateCancelOfAKeySparesItsNextGrant(t *testing.T) {
 		t.Errorf("the Cancel of the second grant has released nothing: %v", own)
 	}
 }
+
+// R13: nodes of earlier formats do not know final acquires, and all replicas must agree.
+func TestR13FinalGrantStays(t *testing.T) {
+	for _, format := range []uint64{FinalAcquireFormat - 1, FinalAcquireFormat} {
+		for _, sends := range [][]bool{{true}, {false, true}, {true, false}} {
+			id, s, claim := numberedLease(1), New(), ownAll()
+			claim.Format = format
+			mustApply(t, s, claim)
+			mustApply(t, s, createCommand(id))
+			var granted *leasepb.Result
+			for _, isFinal := range sends {
+				cmd := acquireCommand(id, "x", 0)
+				cmd.GetAcquire().IsFinal = isFinal
+				granted = mustApply(t, s, cmd)
+				granted.Attempt = cmd.GetAcquire().Attempt
+			}
+			mustApply(t, s, UndoGrant(granted, false, 0)[0])
+			isHeld := s.lockEntry(id, lockName{namespace: "jobs", lock: "x"}) != nil
+			if isHeld != (format == FinalAcquireFormat) {
+				t.Errorf("format %d, final sends %v: held is %v after the Cancel", format, sends, isHeld)
+			}
+		}
+	}
+}
+
+// A queue entry and a transaction do not record that their acquire was final.
+func TestR13FinalAcquireIsDecidedAtOnce(t *testing.T) {
+	id, s := numberedLease(1), New()
+	mustApply(t, s, ownAll())
+	mustApply(t, s, createCommand(id))
+	two := acquireCommand(id, "x", 0)
+	two.GetAcquire().Locks = append(two.GetAcquire().Locks, farAcquire(id, "y").GetAcquire().Locks...)
+	for name, cmd := range map[string]*leasepb.Command{
+		"a wait": acquireCommand(id, "x", 9000), "another namespace": farAcquire(id, "x"), "two locks": two,
+	} {
+		cmd.GetAcquire().IsFinal = true
+		requireCode(t, name, s, cmd, leasepb.Code_INVALID)
+	}
+}

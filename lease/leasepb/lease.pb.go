@@ -1800,6 +1800,9 @@ type Acquire struct {
 	ForLockGroup bool `protobuf:"varint,11,opt,name=for_lock_group,json=forLockGroup,proto3" json:"for_lock_group,omitempty"`
 	// With for_lock_group, after NEEDS_REGISTRATION: from the result of Register, unchanged.
 	Registration *Registration `protobuf:"bytes,12,opt,name=registration,proto3" json:"registration,omitempty"`
+	// No Cancel takes the grant back, because the client may learn of it from a read (R13). Only for one lock
+	// in the home namespace of a lease, without a wait. Groups ignore it before format 6.
+	IsFinal bool `protobuf:"varint,13,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
 	// Set if the entry withdraws the acquire that has the same idempotency key. It then grants nothing, and its
 	// result is WITHDRAWN; with more, the leader first takes back the grants in other groups. Since format 6.
 	Withdrawal    *Withdrawal `protobuf:"bytes,30,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`
@@ -1919,6 +1922,13 @@ func (x *Acquire) GetRegistration() *Registration {
 		return x.Registration
 	}
 	return nil
+}
+
+func (x *Acquire) GetIsFinal() bool {
+	if x != nil {
+		return x.IsFinal
+	}
+	return false
 }
 
 func (x *Acquire) GetWithdrawal() *Withdrawal {
@@ -6069,7 +6079,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xbe\x04\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xd9\x04\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -6084,7 +6094,8 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"namesOwner\x12$\n" +
 	"\x0efor_lock_group\x18\v \x01(\bR\fforLockGroup\x12@\n" +
-	"\fregistration\x18\f \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12:\n" +
+	"\fregistration\x18\f \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12\x19\n" +
+	"\bis_final\x18\r \x01(\bR\aisFinal\x12:\n" +
 	"\n" +
 	"withdrawal\x18\x1e \x01(\v2\x1a.lockd.lease.v1.WithdrawalR\n" +
 	"withdrawal\"%\n" +
