@@ -27,6 +27,8 @@ type trackedAcquire struct {
 	// ownerIsShared: two concurrent requests have this owner, and may share queue
 	// entries.
 	ownerIsShared bool
+	// hasRenamedEntry: it has given its owner to the queue entry of another request (R28).
+	hasRenamedEntry bool
 	// mustStayQueued: it waits for a single lock, and must keep its queue entry until its
 	// wait is over.
 	mustStayQueued bool

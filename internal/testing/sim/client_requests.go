@@ -122,7 +122,7 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	tracked := c.sim.trackedAcquire(r.Owner)
 	tracked.firstSentAt, tracked.isForSingleLock = cmp.Or(tracked.firstSentAt, c.sim.now), len(r.Operations) == 1
 	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
-	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin
+	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin || tracked.hasRenamedEntry
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)
 }
 

@@ -165,7 +165,8 @@ func (w *referenceModel) checkUpdate(name lockName, l *lockHistory, a *trackedAc
 			return
 		}
 		if l.queue[i].acquire != a {
-			a.ownerIsShared = true // the entry can outlive a, for the request that made it
+			// The entry can outlive a and its retries, for the request that made it.
+			a.ownerIsShared, a.hasRenamedEntry = true, true
 		}
 		l.queue[i].acquire.queueEntryCount--
 		l.queue[i].acquire = a
