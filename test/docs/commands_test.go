@@ -12,10 +12,11 @@ import (
 )
 
 var (
-	suiteCommand = regexp.MustCompile(`^(?:SOAK_SEED=\d+ )?((?:go test|go run|make|\.ci/run)\b.*)`)
-	shellWord    = regexp.MustCompile(`(?:[^\s"]|"[^"]*")+`)
-	makeTags     = regexp.MustCompile(`(?m)^TAGS := (.*)$`)
-	flagName     = regexp.MustCompile(`\bflags?\.\w+\((?:&[\w.]+, )?"([^"]+)"`)
+	suiteCommand  = regexp.MustCompile(`^(?:SOAK_SEED=\d+ )?((?:go test|go run|make|\.ci/run)\b.*)`)
+	shellWord     = regexp.MustCompile(`(?:[^\s"]|"[^"]*")+`)
+	benchmarkFunc = regexp.MustCompile(`(?m)^func (Benchmark\w+)\(`)
+	makeTags      = regexp.MustCompile(`(?m)^TAGS := (.*)$`)
+	flagName      = regexp.MustCompile(`\bflags?\.\w+\((?:&[\w.]+, )?"([^"]+)"`)
 )
 
 // checkCommand returns an error if a command names a package, tag, test, flag, target or step that does not exist.
@@ -71,7 +72,7 @@ func requireText(file, want string) error {
 func (r *repository) checkGoCommand(verb string, args []string) error {
 	var pattern string
 	var ownFlags []string // those that the package defines
-	goFlags := map[string]string{"-C": "", "-tags": "", "-run": "", "-timeout": ""}
+	goFlags := map[string]string{"-C": "", "-tags": "", "-run": "", "-bench": "", "-benchtime": "", "-timeout": ""}
 	for i := 0; i < len(args); i++ {
 		_, isGoFlag := goFlags[args[i]]
 		switch arg := args[i]; {
@@ -101,9 +102,16 @@ func (r *repository) checkGoCommand(verb string, args []string) error {
 	if verb == "run" {
 		return nil
 	}
-	selected, err := regexp.Compile(goFlags["-run"])
-	if err == nil && !slices.ContainsFunc(firstGroups(testFunc, source), selected.MatchString) {
-		return fmt.Errorf("no test matches %q", selected)
+	if goFlags["-bench"] != "" {
+		return requireMatch("benchmark", goFlags["-bench"], firstGroups(benchmarkFunc, source))
+	}
+	return requireMatch("test", goFlags["-run"], firstGroups(testFunc, source))
+}
+
+func requireMatch(kind, pattern string, names []string) error {
+	selected, err := regexp.Compile(pattern)
+	if err == nil && !slices.ContainsFunc(names, selected.MatchString) {
+		return fmt.Errorf("no %s matches %q", kind, selected)
 	}
 	return err
 }
@@ -182,6 +190,7 @@ func TestWrongSuiteCommands(t *testing.T) {
 		"go test -tags slow,missing ./lease":           "no tag missing",
 		"go test ./lease -run TestMissing":             "no test matches",
 		"go test ./test/e2e -run ChaosHistory":         "no test matches", // without its tag
+		"go test ./lease -bench Missing":               "no benchmark matches",
 		"go test ./lease -sim.seed 1":                  "no flag -sim.seed",
 		"go run ./internal/testing/mutation --missing": "no flag -missing",
 		"make missing":                                 "Makefile has no",
