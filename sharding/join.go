@@ -185,12 +185,29 @@ func (n *Node) answerJoinRequest(ctx context.Context, from transport.PeerIdentit
 	if err := n.runRequest(ctx, e); err != nil {
 		return nil, fmt.Errorf("%w: %w", consensus.ErrUnreachable, err)
 	}
-	return answer()
+	return n.awaitJoinReply(ctx, answer)
 }
+
+// awaitJoinReply calls answer with each new topology, until this node has adopted one with the new node.
+func (n *Node) awaitJoinReply(ctx context.Context, answer func() ([]byte, error)) (reply []byte, err error) {
+	limit := n.core.ScaleTimeout(adoptionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for range topologies(ctx, n.core.AdoptedTopology, limit) {
+		if reply, err = answer(); !errors.Is(err, ErrAdmissionNotAdopted) {
+			break
+		}
+	}
+	return reply, err
+}
+
+// ErrAdmissionNotAdopted means that the cluster has added a node, but the topology of this node
+// does not have it yet. It wraps consensus.ErrUnreachable, so the new node retries.
+var ErrAdmissionNotAdopted = fmt.Errorf("%w: this node lags behind the system group", consensus.ErrUnreachable)
 
 // NewAdmission makes the leader request that adds a process to an open cluster. After the
 // request is done, answer returns the reply for that process. Its errors are those of
-// consensus.Config.AnswerJoinRequest.
+// consensus.Config.AnswerJoinRequest. After ErrAdmissionNotAdopted, it may be called again.
 func (c *Core) NewAdmission(payload []byte) (e *routing.LeaderRequest, answer func() ([]byte, error), err error) {
 	add, err := c.decodeJoinRequest(transport.PeerIdentity{}, payload)
 	if err != nil {
@@ -245,8 +262,16 @@ func (c *Core) newAdmission(add *shardpb.AddNode) (e *routing.LeaderRequest, ans
 
 // encodeJoinReply returns the reply for a new node: its id, its certificate if the cluster has
 // an authority, and the members that this node knows, with the new one among them.
+//
+// The members must be at least as recent as the admission. The new node accepts an unknown peer only if its id is
+// higher than all that it knows, including its own. If an earlier member were missing and led the system group, the
+// new node would refuse the only node that it can catch up from. Older members may also include a removed node of
+// the same name, whose raft id the new node would take for its own.
 func (c *Core) encodeJoinReply(newcomer *shardpb.Node, id uint64) (encoded []byte, err error) {
 	t := c.Topology()
+	if t.Node(consensus.NodeID(id)) == nil {
+		return nil, ErrAdmissionNotAdopted
+	}
 	reply := &shardpb.JoinReply{Cluster: t.ClusterID, Id: id}
 	if len(t.Authorities) > 0 && !c.system.OwnCertificates {
 		if reply.Certificate, err = issueNodeCertificate(t, id, newcomer.Nonce, nil, pki.NodeLifetime); err != nil {

@@ -110,7 +110,20 @@ func (n *simulatedNode) answerJoinRequest(payload []byte, reply func([]byte, err
 		reply(nil, err)
 		return
 	}
-	n.runRequest(e, func(error) { reply(answer()) })
+	n.runRequest(e, func(error) { n.awaitJoinReply(n.sim.now+joinAdoptionTimeout, answer, reply) })
+}
+
+// joinAdoptionTimeout is how long a node waits for a topology with the node that it has admitted.
+const joinAdoptionTimeout = 3 * time.Second
+
+// awaitJoinReply replies when this node has adopted a topology with the new node, or at the time end.
+func (n *simulatedNode) awaitJoinReply(end time.Duration, answer func() ([]byte, error), reply func([]byte, error)) {
+	encoded, err := answer()
+	if errors.Is(err, sharding.ErrAdmissionNotAdopted) && n.sim.now < end {
+		n.scheduleAfter(5*time.Millisecond, func() { n.awaitJoinReply(end, answer, reply) })
+		return
+	}
+	reply(encoded, err)
 }
 
 // handleJoinAnswer enters the cluster if the node was accepted.
@@ -126,7 +139,20 @@ func (n *simulatedNode) handleJoinAnswer(answer []byte, err error) {
 	if err = sharding.PersistJoinReply(n.disk.store, answer); err == nil {
 		err = n.enterCluster()
 	}
+	if err == nil {
+		n.checkJoinedMembers()
+	}
 	n.checkStart(err)
+}
+
+// checkJoinedMembers reports a new node that does not know a member that joined before it. It
+// would refuse that member, even as the leader that it must catch up from.
+func (n *simulatedNode) checkJoinedMembers() {
+	for _, m := range n.sim.reference.topology.Nodes {
+		if _, isKnown := n.peerRegistry.Members()[consensus.NodeID(m.Id)]; !isKnown && m.Id < uint64(n.id) {
+			n.sim.reportViolation("node %s has joined without knowing the member %s", n.name, m.Name)
+		}
+	}
 }
 
 // retireProcess implements sharding.ReplicaHost. The process hands over its leaderships
