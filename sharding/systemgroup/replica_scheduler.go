@@ -1,6 +1,7 @@
 package systemgroup
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -271,7 +272,7 @@ func (j *replicaJob) repairMembers(g *shardpb.Group, m *shardpb.Members) {
 		j.transferLeadership(to)
 		return
 	}
-	if j.addReplica(g, m) || j.changeVoters(g, m, ring.ChooseVoters(m.Voters, j.want)) {
+	if j.addReplica(g, m) || j.changeVoters(g, m, j.chooseVoters(m)) {
 		return
 	}
 	if to := j.findSuccessor(m, m.Voters); to != 0 && mustHandOver {
@@ -291,6 +292,25 @@ func (j *replicaJob) repairMembers(g *shardpb.Group, m *shardpb.Members) {
 		}
 	}
 	j.settle()
+}
+
+// chooseVoters returns the wanted nodes that should vote. ChooseVoters does not distinguish between voters that are
+// drained, dead or about to be removed, and keeps the first. So those that can lead the group must come first.
+func (j *replicaJob) chooseVoters(m *shardpb.Members) []uint64 {
+	rank := func(h ring.Host) int {
+		switch {
+		case h.State < ring.HostDraining:
+			return 0
+		case !slices.Contains(m.CaughtUp, h.Node):
+			return 2
+		case !IsLeaderEligible(j.system.findNode(h.Node)):
+			return 1
+		}
+		return 0
+	}
+	hosts := slices.Clone(j.want)
+	slices.SortStableFunc(hosts, func(a, b ring.Host) int { return cmp.Compare(rank(a), rank(b)) })
+	return ring.ChooseVoters(m.Voters, hosts)
 }
 
 // addReplica does the next step towards a learner on each wanted host, one snapshot after the other. It returns
@@ -367,11 +387,23 @@ func (j *replicaJob) changeVoters(g *shardpb.Group, m *shardpb.Members, voters [
 	case down != "" && takesVoteFromUp:
 		j.wait("group %d: waits for %s, which does not answer", g.Group, down)
 	case len(change.Promote)+len(change.Remove) == 0:
-		j.wait("group %d has nobody who is up to lead it in place of %s", g.Group, j.system.findNode(m.Leader).GetName())
+		j.handOverToDrainedVoter(m, voters)
 	default:
 		j.changeMembers(g, m, change)
 	}
 	return true
+}
+
+// handOverToDrainedVoter is the last resort for a leader that must lose its vote and has no eligible successor.
+// Waiting for one could take forever, because an undrain would queue behind the change that waits.
+func (j *replicaJob) handOverToDrainedVoter(m *shardpb.Members, voters []uint64) {
+	for _, n := range voters {
+		if slices.Contains(m.CaughtUp, n) {
+			j.transferLeadership(n)
+			return
+		}
+	}
+	j.wait("group %d has nobody who is up to lead it in place of %s", j.group, j.system.findNode(m.Leader).GetName())
 }
 
 // findSuccessor returns one of some voters to which the leadership can be transferred, or 0. It
