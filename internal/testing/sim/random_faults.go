@@ -416,12 +416,29 @@ func (s *Sim) checkNothingLeft() error {
 					return fmt.Errorf("node %d: %w", n.id, err)
 				}
 			}
-			snapshotSize := n.disk.store.DurableState(uint64(id)).Snapshot.SizeBytes
-			if size := n.disk.store.LogBytes(uint64(id)); size > maxLogBytes+snapshotSize {
-				return fmt.Errorf("node %d still stores %d bytes of the log of group %d, with a snapshot of %d bytes",
-					n.id, size, id, snapshotSize)
+			if err := s.checkLogCompacted(n, id); err != nil {
+				return err
 			}
 		}
 	}
 	return s.checkRangeOwnership()
+}
+
+// checkLogCompacted returns an error if a node stores too much of a group's log. Compaction keeps a number of entries
+// before the snapshot whatever their size, so the chunks of a move among them come on top of the bound.
+func (s *Sim) checkLogCompacted(n *simulatedNode, id consensus.GroupID) error {
+	const largestOrdinaryEntry = 4 << 10
+	snapshot := n.disk.store.DurableState(uint64(id)).Snapshot
+	limit := maxLogBytes + snapshot.SizeBytes
+	for _, e := range n.disk.store.DurableEntries(uint64(id)) {
+		isKept := e.Index <= snapshot.Index && e.Index+s.replicaSettings.keptEntries > snapshot.Index
+		if isKept && e.Size() > largestOrdinaryEntry {
+			limit += uint64(e.Size())
+		}
+	}
+	if size := n.disk.store.LogBytes(uint64(id)); size > limit {
+		return fmt.Errorf("node %d still stores %d bytes of the log of group %d, with a snapshot of %d bytes",
+			n.id, size, id, snapshot.SizeBytes)
+	}
+	return nil
 }
