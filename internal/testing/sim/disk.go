@@ -76,6 +76,7 @@ type diskWriter struct {
 	pendingWrites   []ownedWrite
 	isWriting       bool
 	writeBeganAt    time.Duration
+	isWriteSlow     bool   // the current write began on a slow disk, and stays slow when that fault ends
 	finishHungWrite func() // nil: no write hangs
 }
 
@@ -121,6 +122,7 @@ func (w *diskWriter) startWrite() {
 		return
 	}
 	w.node.traceEvent("write", uint64(len(parts)), 0, nil)
+	w.isWriteSlow = w.node.disk.slowSyncTime > 0
 	w.node.scheduleAfter(w.node.disk.drawSyncTime(), func() { w.finishWrite(writes) })
 }
 
@@ -141,7 +143,7 @@ func (w *diskWriter) finishWrite(writes []ownedWrite) {
 		x.group.inbox.LastDurableWrite = max(x.group.inbox.LastDurableWrite, x.WriteNumber)
 		x.group.scheduleTurn()
 	}
-	w.isWriting = false
+	w.isWriting, w.isWriteSlow = false, false
 	w.submitWrites(nil, nil)
 }
 

@@ -120,6 +120,6 @@ func (s *Sim) isDisturbed() bool {
 	}
 	return slices.ContainsFunc(s.nodes, func(n *simulatedNode) bool {
 		isSlow := n.load.isPaused || n.load.isStarved || n.load.isBusy || n.disk.isHung || n.disk.slowSyncTime > 0
-		return n.bootID != 0 && isSlow
+		return n.bootID != 0 && (isSlow || n.disk.writer.isWriteSlow)
 	})
 }
