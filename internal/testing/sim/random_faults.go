@@ -324,6 +324,7 @@ func (s *Sim) endAllFaults() {
 		}
 		n.startProcess()
 	}
+	s.addNodeIfOnlyDeadOnesStay()
 }
 
 // Bounds for the time after the faults.
