@@ -364,3 +364,39 @@ func TestForcedReleaseInParts(t *testing.T) {
 		}
 	}
 }
+
+// A read can see a holder whose lease is known to be gone only if the end of the lease needed several entries.
+func TestLeaseEndInParts(t *testing.T) {
+	for _, isInParts := range []bool{true, false} {
+		gone := release(2000, 2010, "a", 1, OutcomeLeaseGone)
+		gone.Answer.IsInParts = isInParts
+		_, err := CheckLocks([]Operation{got(0, 10, "a", 1), gone, read(2020, 2030, 1, held("a", 1))}, time.Minute)
+		if (err == nil) != isInParts {
+			t.Errorf("in parts: %v; got %v", isInParts, err)
+		}
+	}
+}
+
+// A free lock may be refused only while a transaction of the same lease may be asking for it (R29).
+func TestRefusalBesideTransaction(t *testing.T) {
+	for name, c := range map[string]struct {
+		lease, secondNamespace string
+		calledAt               int64
+		outcome                Outcome
+		isLegal                bool
+	}{
+		"pending":        {"a", "deploy", 0, OutcomeUnknown, true},
+		"another lease":  {"b", "deploy", 0, OutcomeUnknown, false},
+		"no transaction": {"a", "jobs", 0, OutcomeUnknown, false},
+		"over":           {"a", "deploy", 0, OutcomeBlocked, false},
+		"later":          {"a", "deploy", 40, OutcomeUnknown, false},
+	} {
+		first := waits(on(c.calledAt, c.calledAt+10, Operation{Kind: KindAcquire, Outcome: c.outcome, Lease: c.lease}))
+		second := first
+		second.Namespace, second.Lock = c.secondNamespace, "two"
+		try := on(20, 30, Operation{Kind: KindAcquire, Outcome: OutcomeRefused, Lease: "a"})
+		if _, err := CheckLocks([]Operation{first, second, try}, time.Minute); (err == nil) != c.isLegal {
+			t.Errorf("%s: got %v, want legal: %t", name, err, c.isLegal)
+		}
+	}
+}

@@ -31,6 +31,8 @@ func (f *lockHistory) buildSearch() {
 		case op.Outcome == OutcomeNotHolder && (op.Kind == KindRelease || op.Kind == KindForceRelease):
 			f.covered["denials"]++
 			f.addStep(leaseHoldsNothing(op.Lease, op.Token), op.CalledAt, op.ReturnedAt, op)
+		case op.Outcome == OutcomeLeaseGone && op.Answer.IsInParts:
+			// The lease has ended, and a later entry releases this lock.
 		case op.Outcome == OutcomeLeaseGone && f.leaseLifetime(op.Lease).homeNamespace == f.namespace:
 			// Outside of its home namespace, a lease can have holds for a while after its end.
 			f.covered["denials"]++
@@ -41,11 +43,28 @@ func (f *lockHistory) buildSearch() {
 		case op.Kind == KindVerify && op.Outcome == OutcomeDone:
 			f.covered["reads"]++
 			f.addVerify(op)
-		case op.Kind == KindAcquire && op.Outcome == OutcomeRefused && !op.MayWait:
+		case op.Kind == KindAcquire && op.Outcome == OutcomeRefused && !op.MayWait && !f.mayMeetOwnTransaction(op):
 			f.covered["refusals"]++
 			f.addStep(refusalStep(op.Lease, requestedModeOf(op)), op.CalledAt, op.ReturnedAt, op)
 		}
 	}
+}
+
+// mayMeetOwnTransaction reports whether a transaction of the same lease for the same lock may have been pending during
+// an acquire. The acquire is then refused even if the lock is free (R29).
+func (f *lockHistory) mayMeetOwnTransaction(acquire Operation) bool {
+	ofLease := f.leaseLifetime(acquire.Lease).operations
+	return slices.ContainsFunc(ofLease, func(other Operation) bool {
+		if other.Kind != KindAcquire || other.Namespace != f.namespace || other.Lock != f.lock || !other.MayWait {
+			return false
+		}
+		overlaps := other.CalledAt <= acquire.ReturnedAt &&
+			(other.Outcome == OutcomeUnknown || other.ReturnedAt >= acquire.CalledAt)
+		return overlaps && slices.ContainsFunc(ofLease, func(part Operation) bool {
+			isSameRequest := part.Kind == KindAcquire && part.Client == other.Client && part.CalledAt == other.CalledAt
+			return isSameRequest && part.Namespace != other.Namespace
+		})
+	})
 }
 
 func (f *lockHistory) addStep(st modelStep, call, ret int64, ops ...Operation) {

@@ -134,7 +134,8 @@ type Answer struct {
 	LastToken  int64     `json:"last_token,omitempty"`
 	IsValid    bool      `json:"valid,omitempty"`
 	EndedHolds []HoldRef `json:"ended,omitempty"`
-	// IsInParts is set for a forced release that needed several entries: its holds end one by one.
+	// IsInParts is set for a forced release that needed several entries: its holds end one by one. With
+	// OutcomeLeaseGone, it says that the end of the lease needed several entries, and had not reached this lock yet.
 	IsInParts   bool         `json:"in_parts,omitempty"`
 	ListedLocks []ListedLock `json:"listed,omitempty"`
 }

@@ -52,9 +52,24 @@ func (c *simulatedClient) Send(r *users.Request) {
 		s.eventCounts["lease ends acknowledged"]++
 	}
 	noteAnswer(r, &o)
+	if o.kind == history.OutcomeLeaseGone {
+		s.noteLeaseEndInParts(r)
+	}
 	for i := range r.Operations {
 		if op := &r.Operations[i]; op.TTL > 0 {
 			op.TTL = certainDuration(op.TTL)
+		}
+	}
+}
+
+// noteLeaseEndInParts marks the locks of a request that its ended lease still holds. Only a small budget excuses that:
+// the default one covers all locks of a simulated lease.
+func (s *Sim) noteLeaseEndInParts(r *users.Request) {
+	for i := range r.Operations {
+		op := &r.Operations[i]
+		id, l := leaseIDOf(op.Lease), s.reference.lockHistories[lockName{op.Namespace, op.Lock}]
+		if s.recordBudget() != 0 && l != nil && l.holders[id] != nil && s.reference.leaseLifetime(id).endedAt != 0 {
+			op.Answer.IsInParts = true
 		}
 	}
 }
