@@ -258,6 +258,23 @@ func TestNewVoterIsCheckedAgainstItsNewestDisk(t *testing.T) {
 	}
 }
 
+// A learner can delete its replica of a removed group before the leader applies its promotion.
+func TestNewVoterOfARemovedGroupNeedsNoLog(t *testing.T) {
+	const kept, removed, unknown = 1, 2, 3
+	cases := map[consensus.GroupID]bool{routing.SystemGroup: true, kept: true, removed: false, unknown: true}
+	for group, isViolation := range cases {
+		s := newIdleSimulation()
+		s.network.sim = s
+		s.reference.topology = &routing.Topology{DataGroups: []*shardpb.Group{{Group: kept}}, LastGroupID: removed}
+		s.nodes = []*simulatedNode{{sim: s, id: 1}, {sim: s, id: 2, disk: simulatedDisk{store: memstore.New()}}}
+		leader := &replicaShell{node: s.nodes[0], id: group}
+		leader.checkNewVoter(2)
+		if (s.violation != nil) != isViolation {
+			t.Errorf("group %d: violation: %v, want one: %v", group, s.violation, isViolation)
+		}
+	}
+}
+
 // The checker would take an owner that two requests share for the name of one of them.
 func TestSharedOwnerOfAHolderIsNotRecorded(t *testing.T) {
 	view := &leasepb.LockView{Holders: []*leasepb.Holder{{Owner: "a"}, {Owner: "b-twice"}}}

@@ -7,6 +7,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -215,10 +216,11 @@ func (n *simulatedNode) checkStartedReplica(group consensus.GroupID, id consensu
 	}
 }
 
-// checkNewVoter reports a voter without any entry of the group's log (R21).
+// checkNewVoter reports a voter without any entry of the group's log (R21). A removed group is exempt: each node
+// deletes its replica when it learns of the removal, while the leader may still finish a promotion.
 func (g *replicaShell) checkNewVoter(id consensus.NodeID) {
 	n := g.node.sim.network.nodeWithID(id)
-	if n == nil {
+	if n == nil || g.isOfRemovedGroup() {
 		return
 	}
 	store := n.disk.store
@@ -228,6 +230,12 @@ func (g *replicaShell) checkNewVoter(id consensus.NodeID) {
 	if st := store.DurableState(uint64(g.id)); st.LastIndex == 0 {
 		g.node.sim.reportViolation("R21: node %d is a voter of group %d without any of its log", id, g.id)
 	}
+}
+
+// isOfRemovedGroup reports whether the system group has removed the replica's group forever.
+func (g *replicaShell) isOfRemovedGroup() bool {
+	t := g.node.sim.reference.topology
+	return t != nil && g.id != routing.SystemGroup && uint64(g.id) <= t.LastGroupID && t.Group(g.id) == nil
 }
 
 func (g *replicaShell) noteReplicaStep(name string, of consensus.NodeID) {
