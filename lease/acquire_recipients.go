@@ -166,7 +166,7 @@ func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
 	if k == nil || k.isPending || k.isVoid || k.isNumbered() || k.replayRule != replayWhileHeld || k.index != ref.Index {
 		return &leasepb.Result{}
 	}
-	if k.wasReplayed || !s.mayBeRecipient(k) {
+	if k.wasReplayed || !s.canTakeBackInOneEntry(k) {
 		return &leasepb.Result{}
 	}
 	result := s.takeBackKeyedGrant(k, cmd.Reason)
@@ -176,12 +176,17 @@ func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
 	return result
 }
 
-// mayBeRecipient reports whether a holder records a key, or may do so in another group.
-func (s *State) mayBeRecipient(k *keyRecord) bool {
-	return slices.ContainsFunc(k.lockEntries, func(granted *lockEntry) bool {
+// canTakeBackInOneEntry reports whether all locks of a keyed grant are in this group, and a holder records the key.
+//
+// Other groups would release their locks later, or never if this leader fails first. The key would be gone by then,
+// so a retry would wait behind its own locks, and a withdrawal would not find them. Such a grant stays whole instead.
+func (s *State) canTakeBackInOneEntry(k *keyRecord) bool {
+	isElsewhere := func(granted *lockEntry) bool { return !s.ownsNamespace(granted.lock.namespace) }
+	recordsKey := func(granted *lockEntry) bool {
 		p := s.lockEntry(k.lease, granted.lock)
-		return !s.ownsNamespace(granted.lock.namespace) || p != nil && p.recipients.indexOfAttempt(k.hash.recipientID()) >= 0
-	})
+		return p != nil && p.recipients.indexOfAttempt(k.hash.recipientID()) >= 0
+	}
+	return !slices.ContainsFunc(k.lockEntries, isElsewhere) && slices.ContainsFunc(k.lockEntries, recordsKey)
 }
 
 // takeBackKeyedGrant removes an Idempotency-Key from the recipients of its grant, and releases the locks that
