@@ -116,7 +116,11 @@ func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
 	if s.followsOldRule(oldFinalGrants) {
 		return &leasepb.Result{}
 	}
-	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
+	if cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
+		return &leasepb.Result{}
+	}
+	// Earlier formats keep the other locks of the grant if the lease waits again for the first one.
+	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() && s.format < GraceFormat {
 		return &leasepb.Result{}
 	}
 	if !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) && s.format >= SessionFormat {

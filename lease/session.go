@@ -293,7 +293,17 @@ func (s *State) isUndone(k *keyRecord) bool {
 	case k.replayRule != replayWhileHeld:
 		return k.isVoid
 	}
-	return !slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool { return !s.ownsNamespace(p.lock.namespace) || !k.isVoid && s.isStillHeld(p) })
+	return !slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool {
+		isLeftHere := s.isStillHeld(p) && (!k.isVoid || s.wasMissedByCancel(k, p))
+		return isLeftHere || !s.ownsNamespace(p.lock.namespace)
+	})
+}
+
+// wasMissedByCancel reports whether a holder still records a cancelled request. A move can bring such a holder
+// here before the Cancel has reached its group.
+func (s *State) wasMissedByCancel(k *keyRecord, granted *lockEntry) bool {
+	isOfRequest := func(w trackedAttempt) bool { return w.attemptID.sessionKey() == k.hash }
+	return s.format >= GraceFormat && slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
 }
 
 func (s *State) isStillHeld(granted *lockEntry) bool {
