@@ -230,3 +230,34 @@ func TestSnapshotOfAJointConfiguration(t *testing.T) {
 	n.finishChange(t, c, change)
 	n.settle(n.caughtUp(n.leader(), 1, 2, 4, 5), "all have all again")
 }
+
+// All nodes crash when only a leaving voter has stored that the change is committed, and has an entry that the leader
+// had not written yet. It can neither campaign nor vote for the former leader, which still needs its vote.
+func TestR21FormerVotersReportTheCommitOfTheirRemoval(t *testing.T) {
+	for name, change := range map[string]MemberChange{
+		"removed": remove(2, 3), "demoted": {AddLearners: []ReplicaID{2, 3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, _ := jointCase{voters: 3, change: change}.begin(t)
+			leader := n.nodes[1]
+			for !leader.r.isJoint() {
+				n.deliverSteps(1)
+			}
+			leader.slow = true // its log ends with the entry that leaves the joint configuration
+			n.drop = isolate(3)
+			n.propose(1, "only on the leaving voter")
+			n.settle(func() bool { return !n.nodes[2].r.isVoter() }, "node 2 has left")
+			leader.slow = false
+			for _, node := range n.nodes {
+				node.store = node.store.Crash(0)
+				n.start(node)
+				n.turn(node.id, nil)
+			}
+			if !leader.r.isJoint() || leader.r.log.lastIndex >= n.nodes[2].r.log.lastIndex {
+				t.Fatal("the test did not reach its intended case")
+			}
+			n.settle(func() bool { return leader.r.Status().IsLeading }, "the remaining voter leads")
+			n.mustPropose(1, "after")
+		})
+	}
+}

@@ -228,6 +228,9 @@ func (r *Replica) stepMessage(m *raftpb.Message) error {
 	if errors.Is(err, raft.ErrStepPeerNotFound) {
 		return nil // the sender is no longer a member, or not yet
 	}
+	if err == nil && m.Type == raftpb.MsgPreVoteResp {
+		return r.followCommitHint(m)
+	}
 	return err
 }
 

@@ -686,7 +686,12 @@ func (r *Replica) sendMessage(m raftpb.Message) {
 	if r.hasGivenUpTerm() && m.To != r.rawNode.BasicStatus().LeadTransferee {
 		return // raft steps down after an election timeout without answers
 	}
+	if m.To == raft.None {
+		return // the response to the append of followCommitHint
+	}
 	switch m.Type {
+	case raftpb.MsgPreVoteResp:
+		r.addCommitHint(&m)
 	case raftpb.MsgTransferLeader:
 		return // raft forwards a TransferLeader that came too late to the new leader; drop it
 	case raftpb.MsgTimeoutNow:
