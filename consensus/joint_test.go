@@ -261,3 +261,22 @@ func TestR21FormerVotersReportTheCommitOfTheirRemoval(t *testing.T) {
 		})
 	}
 }
+
+// The leader dies when a promoted learner has the longest log, but does not know that its promotion is committed.
+func TestR21PromotedLearnerWithTheLongestLog(t *testing.T) {
+	n, _ := jointCase{voters: 2, learners: []NodeID{3}, change: promote(3)}.begin(t)
+	change := n.nodes[1].r.log.lastIndex
+	n.propose(1, "only on the learner")
+	n.drop = func(m raftpb.Message) bool {
+		hasLater := len(m.Entries) > 0 && m.Entries[len(m.Entries)-1].Index > change
+		return m.To == 3 && m.Commit >= change || m.To == 2 && hasLater
+	}
+	voter, learner := n.nodes[2].r, n.nodes[3].r
+	n.settle(func() bool { return voter.AppliedIndex() == change }, "node 2 applies the promotion")
+	if learner.isVoter() || learner.log.lastIndex <= voter.log.lastIndex {
+		t.Fatal("the test did not reach its intended case")
+	}
+	n.drop = isolate(1)
+	n.settle(func() bool { return learner.Status().IsLeading }, "the new voter leads")
+	n.mustPropose(3, "after")
+}

@@ -228,7 +228,7 @@ func (r *Replica) stepMessage(m *raftpb.Message) error {
 	if errors.Is(err, raft.ErrStepPeerNotFound) {
 		return nil // the sender is no longer a member, or not yet
 	}
-	if err == nil && m.Type == raftpb.MsgPreVoteResp {
+	if err == nil && (m.Type == raftpb.MsgPreVote || m.Type == raftpb.MsgPreVoteResp) {
 		return r.followCommitHint(m)
 	}
 	return err

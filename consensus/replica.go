@@ -690,7 +690,7 @@ func (r *Replica) sendMessage(m raftpb.Message) {
 		return // the response to the append of followCommitHint
 	}
 	switch m.Type {
-	case raftpb.MsgPreVoteResp:
+	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
 		r.addCommitHint(&m)
 	case raftpb.MsgTransferLeader:
 		return // raft forwards a TransferLeader that came too late to the new leader; drop it
