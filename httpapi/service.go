@@ -78,6 +78,17 @@ type LockService interface {
 	WatchEvents(ctx context.Context, read api.EventsRead) (iter.Seq2[*leasepb.Event, bool], error)
 }
 
+// BatchService executes batches. A Service that does not implement it refuses them as not batchable.
+type BatchService interface {
+	// ExecuteBatch applies a command with a Batch as one entry in each of its groups, and returns one result for each
+	// operation, in order. It chooses the leases of the acquires. If the Batch has no lane, it also chooses the lane,
+	// the sequence number and the body hash. The caller must not use cmd after this call.
+	//
+	// An error means that this call has carried out no operation. It is lease.ErrNotBatchable until the cluster has
+	// lease.BatchFormat.
+	ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error)
+}
+
 // ClusterService describes the cluster, and changes its nodes and groups.
 type ClusterService interface {
 	// DescribeCluster describes nodes and groups as this node knows them.

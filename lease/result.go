@@ -225,6 +225,8 @@ var errorsByCode = map[leasepb.Code]error{
 	leasepb.Code_TOO_MANY_LEASES:      ErrTooManyLeases,
 	leasepb.Code_IDEMPOTENCY_MISMATCH: ErrIdempotencyMismatch,
 	leasepb.Code_WITHDRAWN:            ErrWithdrawn,
+	leasepb.Code_NOT_BATCHABLE:        ErrNotBatchable,
+	leasepb.Code_STALE_SEQUENCE:       ErrStaleSequence,
 	leasepb.Code_WRONG_GROUP:          ErrWrongGroup,
 	leasepb.Code_RESERVED:             ErrReserved,
 	leasepb.Code_UNAVAILABLE:          ErrUnavailable,

@@ -74,6 +74,60 @@ func (Mode) EnumDescriptor() ([]byte, []int) {
 	return file_lease_proto_rawDescGZIP(), []int{0}
 }
 
+// NodeRefusal is why the serving node has refused an operation. Another node may decide differently about a copy of
+// the batch, so the refusal counts only once the group has recorded it.
+type NodeRefusal int32
+
+const (
+	NodeRefusal_NODE_REFUSAL_NONE      NodeRefusal = 0
+	NodeRefusal_NODE_REFUSAL_FORBIDDEN NodeRefusal = 1
+	NodeRefusal_NODE_REFUSAL_RATE      NodeRefusal = 2
+	NodeRefusal_NODE_REFUSAL_SECRET    NodeRefusal = 3
+)
+
+// Enum value maps for NodeRefusal.
+var (
+	NodeRefusal_name = map[int32]string{
+		0: "NODE_REFUSAL_NONE",
+		1: "NODE_REFUSAL_FORBIDDEN",
+		2: "NODE_REFUSAL_RATE",
+		3: "NODE_REFUSAL_SECRET",
+	}
+	NodeRefusal_value = map[string]int32{
+		"NODE_REFUSAL_NONE":      0,
+		"NODE_REFUSAL_FORBIDDEN": 1,
+		"NODE_REFUSAL_RATE":      2,
+		"NODE_REFUSAL_SECRET":    3,
+	}
+)
+
+func (x NodeRefusal) Enum() *NodeRefusal {
+	p := new(NodeRefusal)
+	*p = x
+	return p
+}
+
+func (x NodeRefusal) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (NodeRefusal) Descriptor() protoreflect.EnumDescriptor {
+	return file_lease_proto_enumTypes[1].Descriptor()
+}
+
+func (NodeRefusal) Type() protoreflect.EnumType {
+	return &file_lease_proto_enumTypes[1]
+}
+
+func (x NodeRefusal) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use NodeRefusal.Descriptor instead.
+func (NodeRefusal) EnumDescriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{1}
+}
+
 type ReleaseStep int32
 
 const (
@@ -110,11 +164,11 @@ func (x ReleaseStep) String() string {
 }
 
 func (ReleaseStep) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[1].Descriptor()
+	return file_lease_proto_enumTypes[2].Descriptor()
 }
 
 func (ReleaseStep) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[1]
+	return &file_lease_proto_enumTypes[2]
 }
 
 func (x ReleaseStep) Number() protoreflect.EnumNumber {
@@ -123,7 +177,7 @@ func (x ReleaseStep) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReleaseStep.Descriptor instead.
 func (ReleaseStep) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{1}
+	return file_lease_proto_rawDescGZIP(), []int{2}
 }
 
 type Verdict int32
@@ -159,11 +213,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[2].Descriptor()
+	return file_lease_proto_enumTypes[3].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[2]
+	return &file_lease_proto_enumTypes[3]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -172,7 +226,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{2}
+	return file_lease_proto_rawDescGZIP(), []int{3}
 }
 
 type RoundKind int32
@@ -208,11 +262,11 @@ func (x RoundKind) String() string {
 }
 
 func (RoundKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[3].Descriptor()
+	return file_lease_proto_enumTypes[4].Descriptor()
 }
 
 func (RoundKind) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[3]
+	return &file_lease_proto_enumTypes[4]
 }
 
 func (x RoundKind) Number() protoreflect.EnumNumber {
@@ -221,7 +275,7 @@ func (x RoundKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RoundKind.Descriptor instead.
 func (RoundKind) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{3}
+	return file_lease_proto_rawDescGZIP(), []int{4}
 }
 
 type CancelReason int32
@@ -257,11 +311,11 @@ func (x CancelReason) String() string {
 }
 
 func (CancelReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[4].Descriptor()
+	return file_lease_proto_enumTypes[5].Descriptor()
 }
 
 func (CancelReason) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[4]
+	return &file_lease_proto_enumTypes[5]
 }
 
 func (x CancelReason) Number() protoreflect.EnumNumber {
@@ -270,7 +324,7 @@ func (x CancelReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CancelReason.Descriptor instead.
 func (CancelReason) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 type Code int32
@@ -297,6 +351,9 @@ const (
 	Code_TOO_MANY_LEASES      Code = 18 // max_leases_per_caller; since format 3
 	Code_NEEDS_TRANSACTION    Code = 19 // send the acquire to the home group of the lease instead; since format 4
 	Code_NEEDS_REGISTRATION   Code = 20 // for_lock_group: send Register with the ticket, then the acquire again; since format 6
+	Code_NOT_BATCHABLE        Code = 21 // the operation needs a command of its own; since format 6
+	Code_STALE_SEQUENCE       Code = 22 // the lane has a later batch; since format 6
+	Code_REFUSED_BY_NODE      Code = 23 // the operation had a NodeRefusal; since format 6
 	Code_WITHDRAWN            Code = 30 // the idempotency key of the acquire is withdrawn; since format 6
 )
 
@@ -324,6 +381,9 @@ var (
 		18: "TOO_MANY_LEASES",
 		19: "NEEDS_TRANSACTION",
 		20: "NEEDS_REGISTRATION",
+		21: "NOT_BATCHABLE",
+		22: "STALE_SEQUENCE",
+		23: "REFUSED_BY_NODE",
 		30: "WITHDRAWN",
 	}
 	Code_value = map[string]int32{
@@ -348,6 +408,9 @@ var (
 		"TOO_MANY_LEASES":      18,
 		"NEEDS_TRANSACTION":    19,
 		"NEEDS_REGISTRATION":   20,
+		"NOT_BATCHABLE":        21,
+		"STALE_SEQUENCE":       22,
+		"REFUSED_BY_NODE":      23,
 		"WITHDRAWN":            30,
 	}
 )
@@ -363,11 +426,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[5].Descriptor()
+	return file_lease_proto_enumTypes[6].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[5]
+	return &file_lease_proto_enumTypes[6]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -376,7 +439,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{5}
+	return file_lease_proto_rawDescGZIP(), []int{6}
 }
 
 type EventType int32
@@ -424,11 +487,11 @@ func (x EventType) String() string {
 }
 
 func (EventType) Descriptor() protoreflect.EnumDescriptor {
-	return file_lease_proto_enumTypes[6].Descriptor()
+	return file_lease_proto_enumTypes[7].Descriptor()
 }
 
 func (EventType) Type() protoreflect.EnumType {
-	return &file_lease_proto_enumTypes[6]
+	return &file_lease_proto_enumTypes[7]
 }
 
 func (x EventType) Number() protoreflect.EnumNumber {
@@ -437,7 +500,7 @@ func (x EventType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use EventType.Descriptor instead.
 func (EventType) EnumDescriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{6}
+	return file_lease_proto_rawDescGZIP(), []int{7}
 }
 
 type MetadataPair struct {
@@ -606,6 +669,7 @@ type Command struct {
 	//	*Command_Register
 	//	*Command_ForgetLostLocks
 	//	*Command_TrimRegistrations
+	//	*Command_Batch
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -999,6 +1063,15 @@ func (x *Command) GetTrimRegistrations() *TrimRegistrations {
 	return nil
 }
 
+func (x *Command) GetBatch() *Batch {
+	if x != nil {
+		if x, ok := x.Op.(*Command_Batch); ok {
+			return x.Batch
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1131,6 +1204,10 @@ type Command_TrimRegistrations struct {
 	TrimRegistrations *TrimRegistrations `protobuf:"bytes,55,opt,name=trim_registrations,json=trimRegistrations,proto3,oneof"` // since format 6
 }
 
+type Command_Batch struct {
+	Batch *Batch `protobuf:"bytes,56,opt,name=batch,proto3,oneof"` // since format 6
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1194,6 +1271,8 @@ func (*Command_Register) isCommand_Op() {}
 func (*Command_ForgetLostLocks) isCommand_Op() {}
 
 func (*Command_TrimRegistrations) isCommand_Op() {}
+
+func (*Command_Batch) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -2186,6 +2265,306 @@ func (x *ForgetLostLocks) GetGrants() []*Grant {
 	return nil
 }
 
+// Batch has the operations of a client's batch that belong to one group. They are independent, and are applied in
+// order. Its lane takes the place of Command.key and Command.request (R31).
+type Batch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lane          []byte                 `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`                         // 16 bytes of a hash over the caller and its lane
+	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`                // from 1
+	BodyHash      []byte                 `protobuf:"bytes,3,opt,name=body_hash,json=bodyHash,proto3" json:"body_hash,omitempty"` // 16 bytes of a hash over the client's whole batch
+	NewLease      *NewLease              `protobuf:"bytes,4,opt,name=new_lease,json=newLease,proto3" json:"new_lease,omitempty"` // for each acquire
+	Operations    []*BatchOperation      `protobuf:"bytes,5,rep,name=operations,proto3" json:"operations,omitempty"`             // in order of position
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Batch) Reset() {
+	*x = Batch{}
+	mi := &file_lease_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Batch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Batch) ProtoMessage() {}
+
+func (x *Batch) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Batch.ProtoReflect.Descriptor instead.
+func (*Batch) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Batch) GetLane() []byte {
+	if x != nil {
+		return x.Lane
+	}
+	return nil
+}
+
+func (x *Batch) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *Batch) GetBodyHash() []byte {
+	if x != nil {
+		return x.BodyHash
+	}
+	return nil
+}
+
+func (x *Batch) GetNewLease() *NewLease {
+	if x != nil {
+		return x.NewLease
+	}
+	return nil
+}
+
+func (x *Batch) GetOperations() []*BatchOperation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+type BatchOperation struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Position  uint32                 `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"` // in the client's batch, from 0
+	IsRelease bool                   `protobuf:"varint,2,opt,name=is_release,json=isRelease,proto3" json:"is_release,omitempty"`
+	Namespace string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Lock      string                 `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	// The lease that releases, or the new one-shot lease of an acquire, with its home in the namespace.
+	Lease []byte `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`
+	// For an acquire, as in LockRequest.
+	Mode    Mode  `protobuf:"varint,6,opt,name=mode,proto3,enum=lockd.lease.v1.Mode" json:"mode,omitempty"`
+	Permits int64 `protobuf:"varint,7,opt,name=permits,proto3" json:"permits,omitempty"`
+	Limit   int64 `protobuf:"varint,8,opt,name=limit,proto3" json:"limit,omitempty"`
+	// For a release, as in Release.
+	Token       uint64 `protobuf:"varint,9,opt,name=token,proto3" json:"token,omitempty"`
+	LockDelayMs int64  `protobuf:"varint,10,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
+	// If set, the group records the refusal, unless it has an outcome already. The lease may then be absent.
+	NodeRefusal   NodeRefusal `protobuf:"varint,11,opt,name=node_refusal,json=nodeRefusal,proto3,enum=lockd.lease.v1.NodeRefusal" json:"node_refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchOperation) Reset() {
+	*x = BatchOperation{}
+	mi := &file_lease_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchOperation) ProtoMessage() {}
+
+func (x *BatchOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchOperation.ProtoReflect.Descriptor instead.
+func (*BatchOperation) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *BatchOperation) GetPosition() uint32 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *BatchOperation) GetIsRelease() bool {
+	if x != nil {
+		return x.IsRelease
+	}
+	return false
+}
+
+func (x *BatchOperation) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *BatchOperation) GetLock() string {
+	if x != nil {
+		return x.Lock
+	}
+	return ""
+}
+
+func (x *BatchOperation) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *BatchOperation) GetMode() Mode {
+	if x != nil {
+		return x.Mode
+	}
+	return Mode_MODE_EXCLUSIVE
+}
+
+func (x *BatchOperation) GetPermits() int64 {
+	if x != nil {
+		return x.Permits
+	}
+	return 0
+}
+
+func (x *BatchOperation) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *BatchOperation) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *BatchOperation) GetLockDelayMs() int64 {
+	if x != nil {
+		return x.LockDelayMs
+	}
+	return 0
+}
+
+func (x *BatchOperation) GetNodeRefusal() NodeRefusal {
+	if x != nil {
+		return x.NodeRefusal
+	}
+	return NodeRefusal_NODE_REFUSAL_NONE
+}
+
+// BatchOutcome is the result of one operation. WRONG_GROUP, UNAVAILABLE, STALE_SEQUENCE and IDEMPOTENCY_MISMATCH are
+// not recorded.
+type BatchOutcome struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          Code                   `protobuf:"varint,1,opt,name=code,proto3,enum=lockd.lease.v1.Code" json:"code,omitempty"`
+	Detail        string                 `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`                                                               // may be empty, as in a replay
+	NodeRefusal   NodeRefusal            `protobuf:"varint,3,opt,name=node_refusal,json=nodeRefusal,proto3,enum=lockd.lease.v1.NodeRefusal" json:"node_refusal,omitempty"` // with REFUSED_BY_NODE
+	Lease         []byte                 `protobuf:"bytes,4,opt,name=lease,proto3" json:"lease,omitempty"`                                                                 // of a grant
+	Token         uint64                 `protobuf:"varint,5,opt,name=token,proto3" json:"token,omitempty"`                                                                // granted or released
+	Repeated      bool                   `protobuf:"varint,6,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                          // an earlier entry has recorded the outcome
+	ExpiresInMs   int64                  `protobuf:"varint,7,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`                               // of a grant; set by the leader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchOutcome) Reset() {
+	*x = BatchOutcome{}
+	mi := &file_lease_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchOutcome) ProtoMessage() {}
+
+func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchOutcome.ProtoReflect.Descriptor instead.
+func (*BatchOutcome) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *BatchOutcome) GetCode() Code {
+	if x != nil {
+		return x.Code
+	}
+	return Code_OK
+}
+
+func (x *BatchOutcome) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *BatchOutcome) GetNodeRefusal() NodeRefusal {
+	if x != nil {
+		return x.NodeRefusal
+	}
+	return NodeRefusal_NODE_REFUSAL_NONE
+}
+
+func (x *BatchOutcome) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *BatchOutcome) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *BatchOutcome) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
+}
+
+func (x *BatchOutcome) GetExpiresInMs() int64 {
+	if x != nil {
+		return x.ExpiresInMs
+	}
+	return 0
+}
+
 type ReleaseRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -2197,7 +2576,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2588,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2601,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -2278,7 +2657,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2669,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2682,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Release) GetLease() []byte {
@@ -2395,7 +2774,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2786,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2799,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -2455,7 +2834,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2846,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2859,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -2526,7 +2905,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2917,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2551,7 +2930,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -2608,7 +2987,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2999,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +3012,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -2705,7 +3084,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +3096,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +3109,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -2773,7 +3152,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +3164,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +3177,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -2841,7 +3220,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +3232,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2866,7 +3245,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -2928,7 +3307,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3319,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +3332,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -2974,7 +3353,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3365,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3378,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -3038,7 +3417,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3050,7 +3429,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3063,7 +3442,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -3119,7 +3498,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3131,7 +3510,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3144,7 +3523,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -3166,7 +3545,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3178,7 +3557,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3191,7 +3570,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -3233,7 +3612,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3245,7 +3624,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3258,7 +3637,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -3279,7 +3658,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3291,7 +3670,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3304,7 +3683,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -3339,7 +3718,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3351,7 +3730,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3364,7 +3743,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -3386,7 +3765,7 @@ type TrimRegistrations struct {
 
 func (x *TrimRegistrations) Reset() {
 	*x = TrimRegistrations{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3398,7 +3777,7 @@ func (x *TrimRegistrations) String() string {
 func (*TrimRegistrations) ProtoMessage() {}
 
 func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3411,7 +3790,7 @@ func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
 func (*TrimRegistrations) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
@@ -3453,7 +3832,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3844,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +3857,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -3552,7 +3931,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3564,7 +3943,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3577,7 +3956,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -3621,7 +4000,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +4012,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +4025,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -3682,7 +4061,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3694,7 +4073,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3707,7 +4086,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -3736,7 +4115,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +4127,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +4140,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -3810,7 +4189,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +4201,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +4214,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -3890,7 +4269,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3902,7 +4281,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3915,7 +4294,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -3935,7 +4314,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3947,7 +4326,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3960,7 +4339,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -3980,7 +4359,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3992,7 +4371,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4005,7 +4384,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -4037,7 +4416,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4049,7 +4428,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4062,7 +4441,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -4111,7 +4490,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4123,7 +4502,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4136,7 +4515,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -4164,7 +4543,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4555,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4568,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4216,7 +4595,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4607,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4620,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4268,7 +4647,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4659,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4672,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4320,7 +4699,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4711,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4724,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -4366,7 +4745,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4757,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4770,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4425,7 +4804,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4437,7 +4816,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4450,7 +4829,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4466,7 +4845,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4478,7 +4857,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4491,7 +4870,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4518,7 +4897,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +4909,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +4922,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4570,7 +4949,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4582,7 +4961,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4595,7 +4974,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Import) GetMove() *Move {
@@ -4645,7 +5024,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +5036,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +5049,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -4704,7 +5083,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4716,7 +5095,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4729,7 +5108,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -4749,7 +5128,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4761,7 +5140,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4774,7 +5153,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -4794,7 +5173,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4806,7 +5185,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4819,7 +5198,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -4886,14 +5265,15 @@ type Result struct {
 	HasLostLock bool `protobuf:"varint,37,opt,name=has_lost_lock,json=hasLostLock,proto3" json:"has_lost_lock,omitempty"`
 	// Set by the leader with is_lease_remote: for how many microseconds, at least, none of the locks had
 	// changed before this entry. 0 for an acquire that has waited.
-	UnchangedUs   int64 `protobuf:"varint,38,opt,name=unchanged_us,json=unchangedUs,proto3" json:"unchanged_us,omitempty"`
+	UnchangedUs   int64           `protobuf:"varint,38,opt,name=unchanged_us,json=unchangedUs,proto3" json:"unchanged_us,omitempty"`
+	Outcomes      []*BatchOutcome `protobuf:"bytes,39,rep,name=outcomes,proto3" json:"outcomes,omitempty"` // Batch: one for each operation of the entry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5285,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5298,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Result) GetCode() Code {
@@ -5194,6 +5574,13 @@ func (x *Result) GetUnchangedUs() int64 {
 	return 0
 }
 
+func (x *Result) GetOutcomes() []*BatchOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
 // Grant describes a holder that was added or removed.
 type Grant struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5211,7 +5598,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5223,7 +5610,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5236,7 +5623,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -5313,7 +5700,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5712,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5725,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -5429,7 +5816,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5441,7 +5828,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5454,7 +5841,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5549,7 +5936,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5561,7 +5948,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5574,7 +5961,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -5739,7 +6126,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5751,7 +6138,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5764,7 +6151,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -5885,7 +6272,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5897,7 +6284,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5910,7 +6297,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -5993,7 +6380,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xfa\x12\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xa9\x13\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -6038,7 +6425,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x12remove_idle_leases\x18% \x01(\v2 .lockd.lease.v1.RemoveIdleLeasesH\x00R\x10removeIdleLeases\x126\n" +
 	"\bregister\x18& \x01(\v2\x18.lockd.lease.v1.RegisterH\x00R\bregister\x12M\n" +
 	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocks\x12R\n" +
-	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrationsB\x04\n" +
+	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrations\x12-\n" +
+	"\x05batch\x188 \x01(\v2\x15.lockd.lease.v1.BatchH\x00R\x05batchB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -6115,7 +6503,37 @@ const file_lease_proto_rawDesc = "" +
 	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\"V\n" +
 	"\x0fForgetLostLocks\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
-	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"T\n" +
+	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"\xcb\x01\n" +
+	"\x05Batch\x12\x12\n" +
+	"\x04lane\x18\x01 \x01(\fR\x04lane\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x1b\n" +
+	"\tbody_hash\x18\x03 \x01(\fR\bbodyHash\x125\n" +
+	"\tnew_lease\x18\x04 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\bnewLease\x12>\n" +
+	"\n" +
+	"operations\x18\x05 \x03(\v2\x1e.lockd.lease.v1.BatchOperationR\n" +
+	"operations\"\xe7\x02\n" +
+	"\x0eBatchOperation\x12\x1a\n" +
+	"\bposition\x18\x01 \x01(\rR\bposition\x12\x1d\n" +
+	"\n" +
+	"is_release\x18\x02 \x01(\bR\tisRelease\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04lock\x18\x04 \x01(\tR\x04lock\x12\x14\n" +
+	"\x05lease\x18\x05 \x01(\fR\x05lease\x12(\n" +
+	"\x04mode\x18\x06 \x01(\x0e2\x14.lockd.lease.v1.ModeR\x04mode\x12\x18\n" +
+	"\apermits\x18\a \x01(\x03R\apermits\x12\x14\n" +
+	"\x05limit\x18\b \x01(\x03R\x05limit\x12\x14\n" +
+	"\x05token\x18\t \x01(\x04R\x05token\x12\"\n" +
+	"\rlock_delay_ms\x18\n" +
+	" \x01(\x03R\vlockDelayMs\x12>\n" +
+	"\fnode_refusal\x18\v \x01(\x0e2\x1b.lockd.lease.v1.NodeRefusalR\vnodeRefusal\"\xfc\x01\n" +
+	"\fBatchOutcome\x12(\n" +
+	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12>\n" +
+	"\fnode_refusal\x18\x03 \x01(\x0e2\x1b.lockd.lease.v1.NodeRefusalR\vnodeRefusal\x12\x14\n" +
+	"\x05lease\x18\x04 \x01(\fR\x05lease\x12\x14\n" +
+	"\x05token\x18\x05 \x01(\x04R\x05token\x12\x1a\n" +
+	"\brepeated\x18\x06 \x01(\bR\brepeated\x12\"\n" +
+	"\rexpires_in_ms\x18\a \x01(\x03R\vexpiresInMs\"T\n" +
 	"\n" +
 	"ReleaseRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -6314,7 +6732,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x9e\f\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xd8\f\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -6360,7 +6778,8 @@ const file_lease_proto_rawDesc = "" +
 	"\fregistration\x18# \x01(\v2\x1c.lockd.lease.v1.RegistrationR\fregistration\x12&\n" +
 	"\x0fis_lease_remote\x18$ \x01(\bR\risLeaseRemote\x12\"\n" +
 	"\rhas_lost_lock\x18% \x01(\bR\vhasLostLock\x12!\n" +
-	"\funchanged_us\x18& \x01(\x03R\vunchangedUs\"\xdd\x01\n" +
+	"\funchanged_us\x18& \x01(\x03R\vunchangedUs\x128\n" +
+	"\boutcomes\x18' \x03(\v2\x1c.lockd.lease.v1.BatchOutcomeR\boutcomes\"\xdd\x01\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -6453,7 +6872,12 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
-	"\vMODE_PERMIT\x10\x02*l\n" +
+	"\vMODE_PERMIT\x10\x02*p\n" +
+	"\vNodeRefusal\x12\x15\n" +
+	"\x11NODE_REFUSAL_NONE\x10\x00\x12\x1a\n" +
+	"\x16NODE_REFUSAL_FORBIDDEN\x10\x01\x12\x15\n" +
+	"\x11NODE_REFUSAL_RATE\x10\x02\x12\x17\n" +
+	"\x13NODE_REFUSAL_SECRET\x10\x03*l\n" +
 	"\vReleaseStep\x12\x15\n" +
 	"\x11RELEASE_STEP_NONE\x10\x00\x12\x16\n" +
 	"\x12RELEASE_STEP_BEGIN\x10\x01\x12\x15\n" +
@@ -6471,7 +6895,7 @@ const file_lease_proto_rawDesc = "" +
 	"\fCancelReason\x12\x14\n" +
 	"\x10CANCEL_WAIT_OVER\x10\x00\x12\x16\n" +
 	"\x12CANCEL_CLIENT_GONE\x10\x01\x12\x14\n" +
-	"\x10CANCEL_NODE_GONE\x10\x02*\x83\x03\n" +
+	"\x10CANCEL_NODE_GONE\x10\x02*\xbf\x03\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\n" +
 	"\n" +
@@ -6497,7 +6921,10 @@ const file_lease_proto_rawDesc = "" +
 	"GROUP_FULL\x10\x11\x12\x13\n" +
 	"\x0fTOO_MANY_LEASES\x10\x12\x12\x15\n" +
 	"\x11NEEDS_TRANSACTION\x10\x13\x12\x16\n" +
-	"\x12NEEDS_REGISTRATION\x10\x14\x12\r\n" +
+	"\x12NEEDS_REGISTRATION\x10\x14\x12\x11\n" +
+	"\rNOT_BATCHABLE\x10\x15\x12\x12\n" +
+	"\x0eSTALE_SEQUENCE\x10\x16\x12\x13\n" +
+	"\x0fREFUSED_BY_NODE\x10\x17\x12\r\n" +
 	"\tWITHDRAWN\x10\x1e*\x92\x01\n" +
 	"\tEventType\x12\x12\n" +
 	"\x0eEVENT_ACQUIRED\x10\x00\x12\x12\n" +
@@ -6520,208 +6947,220 @@ func file_lease_proto_rawDescGZIP() []byte {
 	return file_lease_proto_rawDescData
 }
 
-var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
-	(ReleaseStep)(0),              // 1: lockd.lease.v1.ReleaseStep
-	(Verdict)(0),                  // 2: lockd.lease.v1.Verdict
-	(RoundKind)(0),                // 3: lockd.lease.v1.RoundKind
-	(CancelReason)(0),             // 4: lockd.lease.v1.CancelReason
-	(Code)(0),                     // 5: lockd.lease.v1.Code
-	(EventType)(0),                // 6: lockd.lease.v1.EventType
-	(*MetadataPair)(nil),          // 7: lockd.lease.v1.MetadataPair
-	(*LockRef)(nil),               // 8: lockd.lease.v1.LockRef
-	(*Command)(nil),               // 9: lockd.lease.v1.Command
-	(*IdempotencyKey)(nil),        // 10: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 11: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 12: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 13: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 14: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 15: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 16: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 17: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 18: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 19: lockd.lease.v1.Acquire
-	(*Withdrawal)(nil),            // 20: lockd.lease.v1.Withdrawal
-	(*Register)(nil),              // 21: lockd.lease.v1.Register
-	(*Registration)(nil),          // 22: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 23: lockd.lease.v1.ForgetLostLocks
-	(*ReleaseRef)(nil),            // 24: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 25: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 26: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 27: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 28: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 29: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 30: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 31: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 32: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 33: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 34: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 35: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 36: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 37: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 38: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 39: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 40: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 41: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 42: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 43: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 44: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 45: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 46: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 47: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 48: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 49: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 50: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 51: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 52: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 53: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 54: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 55: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 56: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 57: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 58: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 59: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 60: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 61: lockd.lease.v1.Import
-	(*Activate)(nil),              // 62: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 63: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 64: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 65: lockd.lease.v1.Discard
-	(*Result)(nil),                // 66: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 67: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 68: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 69: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 70: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 71: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 72: lockd.lease.v1.Event
+	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
+	(ReleaseStep)(0),              // 2: lockd.lease.v1.ReleaseStep
+	(Verdict)(0),                  // 3: lockd.lease.v1.Verdict
+	(RoundKind)(0),                // 4: lockd.lease.v1.RoundKind
+	(CancelReason)(0),             // 5: lockd.lease.v1.CancelReason
+	(Code)(0),                     // 6: lockd.lease.v1.Code
+	(EventType)(0),                // 7: lockd.lease.v1.EventType
+	(*MetadataPair)(nil),          // 8: lockd.lease.v1.MetadataPair
+	(*LockRef)(nil),               // 9: lockd.lease.v1.LockRef
+	(*Command)(nil),               // 10: lockd.lease.v1.Command
+	(*IdempotencyKey)(nil),        // 11: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 12: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 13: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 14: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 15: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 16: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 17: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 18: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 19: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 20: lockd.lease.v1.Acquire
+	(*Withdrawal)(nil),            // 21: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 22: lockd.lease.v1.Register
+	(*Registration)(nil),          // 23: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 24: lockd.lease.v1.ForgetLostLocks
+	(*Batch)(nil),                 // 25: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 26: lockd.lease.v1.BatchOperation
+	(*BatchOutcome)(nil),          // 27: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 28: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 29: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 30: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 31: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 32: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 33: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 34: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 35: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 36: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 37: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 38: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 39: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 40: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 41: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 42: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 43: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 44: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 45: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 46: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 47: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 48: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 49: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 50: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 51: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 52: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 53: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 54: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 55: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 56: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 57: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 58: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 59: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 60: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 61: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 62: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 63: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 64: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 65: lockd.lease.v1.Import
+	(*Activate)(nil),              // 66: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 67: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 68: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 69: lockd.lease.v1.Discard
+	(*Result)(nil),                // 70: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 71: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 72: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 73: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 74: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 75: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 76: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
-	10,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	18,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	11,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	13,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	16,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	19,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	25,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	42,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	43,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	47,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	48,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	49,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	56,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	27,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	29,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	32,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	33,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	35,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	36,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	38,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	60,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	61,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	62,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	63,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	64,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	65,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	58,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	44,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	45,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	14,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	51,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	40,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	21,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	23,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	41,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	12,  // 35: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	12,  // 36: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	7,   // 37: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	15,  // 38: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 39: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	15,  // 40: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	17,  // 41: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	18,  // 42: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	7,   // 43: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	22,  // 44: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	20,  // 45: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	10,  // 46: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	67,  // 47: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	24,  // 48: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	1,   // 49: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	26,  // 50: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	19,  // 51: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	26,  // 52: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	2,   // 53: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	28,  // 54: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	5,   // 55: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	8,   // 56: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	30,  // 57: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	3,   // 58: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	26,  // 59: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	26,  // 60: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	28,  // 61: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	18,  // 62: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	34,  // 63: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	37,  // 64: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	67,  // 65: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	39,  // 66: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	39,  // 67: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	39,  // 68: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	8,   // 69: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	18,  // 70: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	4,   // 71: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	57,  // 72: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	46,  // 73: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	8,   // 74: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	8,   // 75: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	50,  // 76: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	8,   // 77: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	54,  // 78: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	55,  // 79: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	53,  // 80: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	31,  // 81: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	52,  // 82: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	57,  // 83: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	50,  // 84: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	57,  // 85: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	12,  // 86: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	59,  // 87: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	59,  // 88: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	59,  // 89: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	59,  // 90: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	59,  // 91: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	59,  // 92: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	5,   // 93: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	67,  // 94: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	67,  // 95: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	8,   // 96: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	8,   // 97: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	18,  // 98: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	26,  // 99: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	70,  // 100: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	46,  // 101: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	39,  // 102: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	57,  // 103: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	22,  // 104: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	0,   // 105: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 106: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 107: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 108: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	7,   // 109: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 110: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	68,  // 111: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	69,  // 112: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	69,  // 113: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	7,   // 114: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	67,  // 115: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	67,  // 116: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	6,   // 117: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 118: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	119, // [119:119] is the sub-list for method output_type
-	119, // [119:119] is the sub-list for method input_type
-	119, // [119:119] is the sub-list for extension type_name
-	119, // [119:119] is the sub-list for extension extendee
-	0,   // [0:119] is the sub-list for field type_name
+	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	19,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	12,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	14,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	17,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	20,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	29,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	46,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	47,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	51,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	52,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	53,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	60,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	31,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	33,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	36,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	37,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	39,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	40,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	42,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	64,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	65,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	66,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	67,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	68,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	69,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	62,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	48,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	49,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	15,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	55,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	44,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	22,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	24,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	45,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	25,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	13,  // 36: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	13,  // 37: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 38: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	16,  // 39: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 40: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	16,  // 41: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	18,  // 42: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	19,  // 43: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 44: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	23,  // 45: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	21,  // 46: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	11,  // 47: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	71,  // 48: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	16,  // 49: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	26,  // 50: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 51: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 52: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	6,   // 53: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 54: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	28,  // 55: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 56: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	30,  // 57: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	20,  // 58: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	30,  // 59: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 60: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	32,  // 61: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 62: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 63: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	34,  // 64: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 65: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	30,  // 66: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	30,  // 67: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	32,  // 68: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	19,  // 69: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	38,  // 70: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	41,  // 71: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	71,  // 72: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	43,  // 73: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	43,  // 74: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	43,  // 75: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 76: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	19,  // 77: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 78: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	61,  // 79: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	50,  // 80: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 81: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 82: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	54,  // 83: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 84: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	58,  // 85: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	59,  // 86: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	57,  // 87: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	35,  // 88: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	56,  // 89: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	61,  // 90: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	54,  // 91: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	61,  // 92: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	13,  // 93: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	63,  // 94: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	63,  // 95: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	63,  // 96: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	63,  // 97: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	63,  // 98: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	63,  // 99: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 100: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	71,  // 101: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	71,  // 102: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 103: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 104: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	19,  // 105: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	30,  // 106: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	74,  // 107: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	50,  // 108: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	43,  // 109: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	61,  // 110: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	23,  // 111: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	27,  // 112: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	0,   // 113: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 114: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 115: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 116: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 117: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 118: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	72,  // 119: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	73,  // 120: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	73,  // 121: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	8,   // 122: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	71,  // 123: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	71,  // 124: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 125: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 126: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	127, // [127:127] is the sub-list for method output_type
+	127, // [127:127] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -6762,18 +7201,19 @@ func file_lease_proto_init() {
 		(*Command_Register)(nil),
 		(*Command_ForgetLostLocks)(nil),
 		(*Command_TrimRegistrations)(nil),
+		(*Command_Batch)(nil),
 	}
-	file_lease_proto_msgTypes[36].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[40].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[61].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[39].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[43].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[64].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   66,
+			NumEnums:      8,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
