@@ -24,11 +24,15 @@ func newTTL(cmd *leasepb.Command) time.Duration {
 
 // countTTL raises the bound, if necessary, before a lease gets a TTL.
 func (r *Router) countTTL(ctx context.Context, ttl time.Duration) error {
-	greatest := systemgroup.TtlSteps[len(systemgroup.TtlSteps)-1] // a lock-delay may make ttl longer
-	if t := r.core.Topology(); min(ttl, greatest) <= t.LongestTTL {
+	if r.isTTLCounted(ttl) {
 		return nil
 	}
 	return r.raiseTTLBound(ctx, &shardpb.RaiseLongestTTL{TtlMs: ttl.Milliseconds()})
+}
+
+func (r *Router) isTTLCounted(ttl time.Duration) bool {
+	greatest := systemgroup.TtlSteps[len(systemgroup.TtlSteps)-1] // a lock-delay may make ttl longer
+	return min(ttl, greatest) <= r.core.Topology().LongestTTL
 }
 
 func (r *Router) raiseTTLBound(ctx context.Context, c *shardpb.RaiseLongestTTL) error {

@@ -8,6 +8,7 @@
 //     request says.
 //   - One table, in retry_table.go, decides what follows each response: a retry, the result, "not
 //     done" or "unknown".
+//   - A Batch has one LeaderRequest for each group, and divides its operations again after a move.
 //   - A Call is one send to a replica, on this node or another. There, a ReplicaCall waits for the
 //     response: a leader that does not know it yet returns a PendingAnswer.
 //

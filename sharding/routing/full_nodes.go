@@ -65,10 +65,15 @@ func (c *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
 	}
 }
 
-// growingHashes returns the hashes of the namespaces in which a CreateLease, an Acquire or a Prepare creates records.
+// growingHashes returns the hashes of the namespaces in which a command with quotas creates records.
 func growingHashes(cmd *leasepb.Command) (hashes []uint64) {
 	if create := cmd.GetCreateLease(); create != nil {
 		return []uint64{lease.HashNamespace(create.Namespace)}
+	}
+	for _, op := range cmd.GetBatch().GetOperations() {
+		if !op.IsRelease {
+			hashes = append(hashes, lease.HashNamespace(op.Namespace))
+		}
 	}
 	acquire := cmd.GetAcquire()
 	if acquire == nil {

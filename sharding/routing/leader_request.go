@@ -33,6 +33,13 @@ type job interface {
 	handleResponse(now time.Duration, s *leaderSearch, r response) (done bool)
 }
 
+// divisibleJob is a job for several namespaces of one group. It cannot follow a move, which may separate them.
+type divisibleJob interface {
+	// hasMoved reports whether one of the namespaces belongs to another group now. That ends the request, and its
+	// owner divides the rest of the work again.
+	hasMoved() bool
+}
+
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
 // that the status of the group has changed, or that the request begins.
 type RequestEvent struct {
@@ -96,6 +103,9 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 			return RequestAction{Until: e.search.deadline}
 		}
 		return e.abandon(now, st, response{err: ErrNoAnswer})
+	}
+	if j, ok := e.job.(divisibleJob); ok && j.hasMoved() {
+		return RequestAction{Done: true}
 	}
 	e.search.reroute()
 	if e.search.group != group {

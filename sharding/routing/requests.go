@@ -42,6 +42,7 @@ type Requests struct {
 	AdoptedTopology *TopologyCache
 	remoteLeaders   remoteLeaders // of groups without a replica here
 	session         clientSession
+	lanes           lanePool
 	fullNodes       fullNodes
 
 	// Dispatch runs the requests of this node's group leaders to other groups, as Run does.
@@ -240,7 +241,7 @@ type Quotas struct {
 // AddQuotas adds the quotas of this node to a command that may create records.
 func (c *Requests) AddQuotas(cmd *leasepb.Command) {
 	switch cmd.Op.(type) {
-	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare:
+	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare, *leasepb.Command_Batch:
 		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = c.Quotas.GroupBytes, c.Quotas.LeasesPerCaller
 		c.lowerQuotaForFullNodes(cmd)
 	}

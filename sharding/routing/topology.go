@@ -117,15 +117,23 @@ func (a *TopologyCache) Publish(t *Topology) {
 
 // CheckGrantPauses returns an error if an acquire asks for a lock that is not granted yet.
 func (t *Topology) CheckGrantPauses(now time.Duration, a *leasepb.Acquire) error {
-	for _, p := range t.GrantPauses.Open {
-		for _, l := range a.GetLocks() {
-			if !lease.InRanges(p.Ranges, lease.HashNamespace(l.Namespace)) {
-				continue
-			}
-			left := max(time.Second, (time.Duration(p.LeftMs)*time.Millisecond - (now - t.GrantPauses.LearnedAt)).Round(time.Second))
-			return &api.UnavailableError{RetryAfter: left, Reason: fmt.Sprintf(
-				"after a restore or a reset, the last locks in %s may be missing; none is granted there before their leases have ended", l.Namespace)}
+	for _, l := range a.GetLocks() {
+		if err := t.checkGrantPause(now, l.Namespace); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func (t *Topology) checkGrantPause(now time.Duration, namespace string) error {
+	for _, p := range t.GrantPauses.Open {
+		if !lease.InRanges(p.Ranges, lease.HashNamespace(namespace)) {
+			continue
+		}
+		left := time.Duration(p.LeftMs)*time.Millisecond - (now - t.GrantPauses.LearnedAt)
+		return &api.UnavailableError{RetryAfter: max(time.Second, left.Round(time.Second)), Reason: fmt.Sprintf(
+			"after a restore or a reset, the last locks in %s may be missing; "+
+				"none is granted there before their leases have ended", namespace)}
 	}
 	return nil
 }

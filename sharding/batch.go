@@ -1,0 +1,57 @@
+package sharding
+
+import (
+	"context"
+	"time"
+
+	"lockd/api"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
+)
+
+// errTTLNotCounted is returned for an operation that was not sent. That the bound may have been raised does not
+// concern the client.
+var errTTLNotCounted = &api.UnavailableError{
+	RetryAfter: time.Second, Reason: "the system group has not recorded that a TTL or lock-delay can be so long",
+}
+
+// ExecuteBatch implements the BatchService of the REST API.
+func (r *Router) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
+	if _, err := r.awaitTopology(ctx); err != nil {
+		return nil, err
+	}
+	b, err := r.core.NewBatch(cmd)
+	if err != nil {
+		return nil, err
+	}
+	r.countBatchTTLs(ctx, b, cmd.GetBatch())
+	return r.core.RunBatch(ctx, b), nil
+}
+
+// countBatchTTLs is countTTL for a batch. If the bound cannot be raised, the operations within it still continue.
+func (r *Router) countBatchTTLs(ctx context.Context, b *routing.Batch, batch *leasepb.Batch) {
+	var longest time.Duration
+	for _, op := range batch.Operations {
+		longest = max(longest, operationTTL(batch, op))
+	}
+	if r.countTTL(ctx, longest) == nil {
+		return
+	}
+	for i, op := range batch.Operations {
+		if !r.isTTLCounted(operationTTL(batch, op)) {
+			b.Withhold(i, errTTLNotCounted)
+		}
+	}
+}
+
+// operationTTL is newTTL for an operation of a batch.
+func operationTTL(batch *leasepb.Batch, op *leasepb.BatchOperation) time.Duration {
+	switch {
+	case op.NodeRefusal != leasepb.NodeRefusal_NODE_REFUSAL_NONE:
+		return 0
+	case op.IsRelease:
+		return time.Duration(op.LockDelayMs) * time.Millisecond
+	}
+	return time.Duration(batch.NewLease.GetTtlMs()+batch.NewLease.GetLockDelayMs()) * time.Millisecond
+}
