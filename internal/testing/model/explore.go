@@ -7,6 +7,7 @@
 //   - registration: a lease that acquires locks in another group
 //   - forced: the read at home, and the forced release of such a lock
 //   - sessions: requests that are sent again
+//   - lanes: batches that are sent again
 //   - waits: the end of a wait, and its withdrawal
 //   - checkpoints: the remaining time of a lease
 package model
