@@ -75,6 +75,7 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 			return didHappen
 		case op.Outcome == OutcomeUnknown && (op.Token == 0 || op.Token == g.token):
 			return mayHaveHappened
+		case op.IsBatched: // its refusal holds for all sends
 		case (op.Outcome == OutcomeNotHolder || op.Outcome == OutcomeLeaseGone) && op.Token == g.token:
 			// A node that missed the leader's answer repeats the request to the next
 			// leader. So the first attempt may have ended the hold.
@@ -103,7 +104,7 @@ func (f *lockHistory) endsHold(op *Operation, g *knownGrant) certainty {
 			return mayHaveHappened
 		}
 	case KindAcquire:
-		if !isSameLock || op.IdempotencyKey != "" && g.isAnswered() {
+		if !isSameLock || op.IsBatched || op.IdempotencyKey != "" && g.isAnswered() {
 			break
 		}
 		if (op.IsOneShot || op.Outcome != OutcomeGranted || !g.isAnswered()) && endedBeforeAnswer(op, g) {
@@ -157,10 +158,11 @@ func (f *lockHistory) earliestExpiryOf(g *knownGrant) int64 {
 	// No answer contains a TTL. The lease may have been created by an acquire with a lost
 	// answer.
 	for _, c := range g.possibleAcquires {
-		if c.IsOneShot && endedBeforeAnswer(&c, g) {
+		switch {
+		case !c.IsOneShot:
+		case !c.IsBatched && endedBeforeAnswer(&c, g):
 			at = min(at, c.CalledAt) // the TTL in its answer may include the wait for another grant
-		}
-		if c.Outcome == OutcomeUnknown && c.IsOneShot && c.TTL > 0 {
+		case (c.IsBatched || c.Outcome == OutcomeUnknown) && c.TTL > 0:
 			at = min(at, f.earliestCall(c)+int64(c.TTL))
 		}
 	}

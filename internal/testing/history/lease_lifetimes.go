@@ -161,7 +161,8 @@ func (b *indexedHistory) mayHaveEnded(gone Operation, l *leaseLifetime) bool {
 			// succeeded.
 			return op.Outcome == OutcomeDone || op.Outcome == OutcomeUnknown || op.Outcome == OutcomeLeaseGone
 		case KindRelease: // a one-shot lease ends with its last lock
-			return l.isOneShot && (op.Outcome == OutcomeReleased || op.Outcome == OutcomeUnknown || op.Outcome == OutcomeLeaseGone)
+			mayBeRepeat := op.Outcome == OutcomeLeaseGone && !op.IsBatched
+			return l.isOneShot && (op.Outcome == OutcomeReleased || op.Outcome == OutcomeUnknown || mayBeRepeat)
 		case KindForceRelease:
 			return l.isOneShot && (op.Outcome == OutcomeDone || op.Outcome == OutcomeUnknown)
 		}

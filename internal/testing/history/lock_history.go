@@ -63,8 +63,28 @@ func newLockHistory(b *indexedHistory, namespace, lock string) (*lockHistory, er
 			return nil, err
 		}
 	}
+	if err := f.checkBatchedAcquires(); err != nil {
+		return nil, err
+	}
 	f.buildSearch()
 	return f, nil
+}
+
+// checkBatchedAcquires finds an acquire of a batch that was granted twice, whatever its client was told (R31).
+func (f *lockHistory) checkBatchedAcquires() error {
+	grantsByOwner := map[string]*knownGrant{}
+	for _, g := range f.grants {
+		acquire := g.possibleAcquires[0]
+		if len(g.possibleAcquires) > 1 || !acquire.IsBatched {
+			continue
+		}
+		f.covered["batched grants"]++
+		if first := grantsByOwner[acquire.Owner]; first != nil {
+			return f.newViolation("R31", "one acquire was granted twice", acquire, first.firstSighting(), g.firstSighting())
+		}
+		grantsByOwner[acquire.Owner] = g
+	}
+	return nil
 }
 
 func (f *lockHistory) newViolation(rule, description string, ops ...Operation) error {
@@ -199,6 +219,8 @@ func endedBeforeAnswer(op *Operation, g *knownGrant) bool {
 	switch {
 	case op.Kind != KindAcquire || op.Token == g.token || op.Owner != g.owner:
 		return false
+	case op.IsBatched:
+		return op.Outcome == OutcomeNotHolder
 	case op.Owner == "": // op may be one of several requests of its lease
 		return op.Outcome == OutcomeGranted && op.Token > g.token && op.Lease == g.lease
 	case op.IdempotencyKey != "" && slices.ContainsFunc(g.sightings, g.isAnswerOf):

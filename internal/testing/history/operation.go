@@ -115,6 +115,10 @@ type Operation struct {
 	IsOneShot      bool          `json:"one_shot,omitempty"` // the acquire creates its lease
 	MayWait        bool          `json:"waits,omitempty"`    // the request may wait in the queue, or reserve the lock
 	IdempotencyKey string        `json:"key,omitempty"`      // unique for one client
+	// IsBatched marks an acquire or a release in a batch. It stands for all sends of the batch: it is called with the
+	// first one, and returns with its final result. It takes effect at most once, and nobody takes its grant back
+	// (R31). An acquire with OutcomeNotHolder was granted, and the grant has ended. Its Owner and its lock identify it.
+	IsBatched bool `json:"batched,omitempty"`
 
 	IsStale   bool      `json:"stale,omitempty"` // the read may show an earlier state
 	EventType EventType `json:"event,omitempty"`
