@@ -69,7 +69,7 @@ type clientServers []clientServer
 
 func newClientServers(c Config, l clientListeners, e exposure, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
 	isInsecure := e.insecurityOf(node)
-	service := meteredService{exposedService{node, isInsecure}, node, m, c.lastBackup(), logger}
+	service := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
 	rest := httpapi.New(httpapi.Config{
 		ClusterID: node.ClusterID,
 		AuditLog:  auditLog,

@@ -23,7 +23,6 @@ import (
 // commands that exceed a quota. It notes the time of each complete backup.
 type meteredService struct {
 	httpapi.Service
-	batches    httpapi.BatchService
 	metrics    *metrics.Metrics
 	lastBackup backupTime
 	logger     zerolog.Logger
@@ -48,32 +47,6 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 		m.metrics.CountQuotaRefusal(string(guard.QuotaOf(err)))
 	}
 	return result, err
-}
-
-// ExecuteBatch implements httpapi.BatchService. Each acquire counts as it would as a command.
-func (m meteredService) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
-	operations := cmd.GetBatch().GetOperations()
-	acquiredIn := make([]string, len(operations)) // ExecuteBatch takes ownership of cmd
-	for i, op := range operations {
-		// A command that the node refuses does not reach the service either.
-		if !op.IsRelease && op.NodeRefusal == leasepb.NodeRefusal_NODE_REFUSAL_NONE {
-			acquiredIn[i] = op.Namespace
-		}
-	}
-	results, batchErr := m.batches.ExecuteBatch(ctx, cmd)
-	for i, namespace := range acquiredIn {
-		err := batchErr
-		if err == nil {
-			err = results[i].Err
-		}
-		if namespace != "" && !errors.Is(err, lease.ErrNotBatchable) { // that acquire counts on its ordinary route
-			m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, err), 0)
-		}
-		if errors.Is(err, lease.ErrQuotaExceeded) {
-			m.metrics.CountQuotaRefusal(string(guard.QuotaOf(err)))
-		}
-	}
-	return results, batchErr
 }
 
 func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {
