@@ -20,6 +20,7 @@ import (
 // replace single methods by functions.
 type fakeService struct {
 	do         func(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error)
+	batch      func(batch *leasepb.Batch) ([]lease.BatchResult, error)
 	changedTTL time.Duration
 	keepalive  func(ids []lease.ID) []lease.KeepaliveResult
 	lock       func(ctx context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error)

@@ -126,17 +126,23 @@ func (s *Server) deliverGrant(x *requestContext, r *http.Request, g *pendingGran
 		err = context.Canceled
 	}
 	if err == nil {
-		// Without a length, Flush would switch to chunked encoding.
-		h["Content-Length"] = []string{strconv.Itoa(len(x.response.buffer) + 1)}
-		if err = x.replyBuffered(http.StatusOK); err == nil {
-			err = x.flushResponse()
-		}
+		err = x.replyFlushed()
 	}
 	if err != nil {
 		// Nobody else has the secret of a one-shot lease.
 		s.releaseUndeliveredGrant(x, r, g, g.isOneShot)
 	}
 	return err
+}
+
+// replyFlushed sends the JSON object in x.response, and returns an error unless the kernel has accepted all of it.
+func (x *requestContext) replyFlushed() error {
+	// Without a length, Flush would switch to chunked encoding.
+	x.Header()["Content-Length"] = []string{strconv.Itoa(len(x.response.buffer) + 1)}
+	if err := x.replyBuffered(http.StatusOK); err != nil {
+		return err
+	}
+	return x.flushResponse()
 }
 
 // undeliveredReleaseTimeout is the time limit for one try to release an undelivered grant, and
@@ -162,7 +168,8 @@ func (s *Server) releaseUndeliveredGrant(x *requestContext, r *http.Request, g *
 			case <-s.servingContext.Done():
 			}
 		}
-		s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).Str("lease_id", g.leaseSecret[:leaseIDLength]).
+		s.cfg.Logger.Warn().Err(err).Str("request_id", x.requestID).
+			Stringer("lease_id", lease.IDFromBytes(g.result.Lease)).
 			Msg("the release of an undelivered grant failed: the lock is held until its lease expires")
 		return
 	}

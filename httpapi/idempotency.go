@@ -25,13 +25,9 @@ const (
 // path. meaning returns the parsed request in a form that does not depend on its
 // spelling, such as spaces or the order of members.
 func (x *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) (*leasepb.IdempotencyKey, error) {
-	values := r.Header[idempotencyHeader]
-	if len(values) == 0 {
-		return nil, nil
-	}
-	key, ok := parseIdempotencyKey(values[0])
-	if !ok || len(values) > 1 {
-		return nil, invalidField(idempotencyHeader, idempotencyHeaderRules)
+	key, err := readIdempotencyKey(r)
+	if key == "" {
+		return nil, err
 	}
 	scope := append([]string{x.caller.Scope(), r.Method, x.matchedRoute.path, key}, x.pathVars[:]...)
 	// New keys are stored under the canonical hashes. The other two cover the request as the client spelled it, and
@@ -48,9 +44,24 @@ func (x *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) 
 	}, nil
 }
 
+// readIdempotencyKey returns "" if the request has no valid Idempotency-Key.
+func readIdempotencyKey(r *http.Request) (string, error) {
+	values := r.Header[idempotencyHeader]
+	if len(values) == 0 {
+		return "", nil
+	}
+	key, ok := parseIdempotencyKey(values[0])
+	if !ok || len(values) > 1 {
+		return "", invalidField(idempotencyHeader, idempotencyHeaderRules)
+	}
+	return key, nil
+}
+
 // joinUnambiguously joins texts with their lengths, so that no two lists of texts give
 // the same result.
-func joinUnambiguously(texts ...string) (joined []byte) {
+func joinUnambiguously(texts ...string) []byte { return appendUnambiguously(nil, texts...) }
+
+func appendUnambiguously(joined []byte, texts ...string) []byte {
 	for _, text := range texts {
 		joined = binary.AppendUvarint(joined, uint64(len(text)))
 		joined = append(joined, text...)

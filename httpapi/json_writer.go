@@ -130,3 +130,10 @@ func (a *jsonWriter) writeLockName(namespace, lock string) {
 func (a *jsonWriter) writeLeaseID(id []byte) {
 	a.writeString("lease_id", lease.ID(id).String())
 }
+
+// writeLeaseSecret writes the member "lease". No character of a secret needs an escape.
+func (a *jsonWriter) writeLeaseSecret(secrets *leaseProofs, id lease.ID) {
+	a.beginMember("lease")
+	a.buffer = append(a.buffer, '"')
+	a.buffer = append(secrets.appendSecret(a.buffer, id), '"')
+}

@@ -54,9 +54,13 @@ func newLeaseProofs(keys *access.LeaseKeys) *leaseProofs {
 // leaseSecret returns the secret of a lease, with a proof by the newest key.
 func (p *leaseProofs) leaseSecret(id lease.ID) string {
 	var buf [leaseSecretLength + 20]byte
-	secret := append(buf[:0], id.String()...)
-	secret = append(secret, '.')
-	return string(append(p.provers[0].appendProof(secret, id), p.provers[0].keyNumber...))
+	return string(p.appendSecret(buf[:0], id))
+}
+
+func (p *leaseProofs) appendSecret(b []byte, id lease.ID) []byte {
+	b = append(b, id.String()...)
+	b = append(b, '.')
+	return append(p.provers[0].appendProof(b, id), p.provers[0].keyNumber...)
 }
 
 // verifySecret returns the id in a secret if the proof is valid.

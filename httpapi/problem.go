@@ -29,6 +29,8 @@ var problemMappings = []problemMapping{
 	{matchesTarget(lease.ErrNotHolder), http.StatusConflict, "not_holder", "The lease does not hold the lock"},
 	{matchesTarget(lease.ErrModeConflict), http.StatusConflict, "mode_conflict", "The lock is held or limited in another way"},
 	{matchesTarget(lease.ErrWithdrawn), http.StatusConflict, string(api.Withdrawn), "The acquire was withdrawn"},
+	{matchesTarget(lease.ErrNotBatchable), http.StatusConflict, string(api.NotBatchable), "Not possible in a batch"},
+	{matchesTarget(lease.ErrStaleSequence), http.StatusConflict, string(api.StaleSequence), "The lane has a later batch"},
 	{matchesTarget(lease.ErrQuotaExceeded), http.StatusTooManyRequests, "quota_exceeded", "A quota is used up"},
 	{matchesTarget(lease.ErrIdempotencyMismatch), http.StatusUnprocessableEntity, "idempotency_mismatch", "The key was used for another request"},
 	{matchesRefusal(api.WouldLoseQuorum), http.StatusConflict, string(api.WouldLoseQuorum), "A group would lose its quorum"},
@@ -96,7 +98,7 @@ func (x *requestContext) replyError(err error) {
 	p := problemFor(err)
 	x.server.countRefusal(&x.caller.Caller, x.clientAddress, x.requestID, err, p)
 	if p.statusCode == http.StatusInternalServerError && err != errInternal {
-		x.server.cfg.Logger.Error().Err(err).Str("request_id", x.requestID).Str("route", x.routeName()).Msg("unexpected error")
+		x.logUnexpected(err)
 		err = errInternal
 	}
 	h := x.Header()
@@ -109,6 +111,10 @@ func (x *requestContext) replyError(err error) {
 	a.writeString("code", p.code)
 	x.writeErrorDetails(h, err)
 	x.replyDocument(p.statusCode) // an error means that the client has disconnected
+}
+
+func (x *requestContext) logUnexpected(err error) {
+	x.server.cfg.Logger.Error().Err(err).Str("request_id", x.requestID).Str("route", x.routeName()).Msg("unexpected error")
 }
 
 // errorDetail replaces errors that do not tell the user how to continue.

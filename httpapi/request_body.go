@@ -205,6 +205,10 @@ func (n *number) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	if err != nil || digits.Kind() == 'n' {
 		return err
 	}
+	return n.parse(digits)
+}
+
+func (n *number) parse(digits jsontext.Value) error {
 	parsed, err := parseUint("", string(digits), 1, maxSafeInteger)
 	*n = number(parsed)
 	return err

@@ -39,6 +39,7 @@ type requestContext struct {
 	body       bytes.Buffer
 	bodyReader io.LimitedReader // a field, so that no request allocates one
 	response   jsonWriter
+	scratch    []byte // for the input of hashes
 }
 
 // Constant header values, shared by all responses. net/http does not change them.
@@ -72,6 +73,9 @@ func (x *requestContext) endRequest() {
 	}
 	if cap(x.response.buffer) > maxKeptBufferBytes {
 		x.response.buffer = nil
+	}
+	if cap(x.scratch) > maxKeptBufferBytes {
+		x.scratch = nil
 	}
 }
 

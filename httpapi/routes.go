@@ -48,6 +48,7 @@ const (
 func (s *Server) allRoutes() []*route {
 	dryRun, cancel := []string{"dry_run"}, []string{cancelParam}
 	routes := []*route{
+		{method: http.MethodPost, path: batchPath, needs: needsName, handler: withBody(maxBatchBodyBytes, s.executeBatch)},
 		{method: http.MethodPost, path: lockPathPattern + "/acquire", needs: access.Lock, knownParams: cancel,
 			handler: withBody(maxBodyBytes, s.acquireLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/release", needs: needsName, handler: withBody(maxBodyBytes, s.releaseLock)},

@@ -92,6 +92,9 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	for outcome, name := range keepaliveOutcomeNames {
 		m.keepaliveCounters[outcome] = keepalives.WithLabelValues(name)
 	}
+	m.batchSizes = newHistogramVec(reg, "lockd_batch_operations",
+		"Acquires and releases in each batch that this node has served, without malformed ones.",
+		prometheus.ExponentialBuckets(1, 2, 9)).WithLabelValues()
 	m.withdrawals = newCounterVec(reg, "lockd_withdrawals_total",
 		"Withdrawals of acquires that this node has confirmed. They do not count as acquires.").WithLabelValues()
 }
@@ -119,6 +122,9 @@ func (m *Metrics) ObserveRelease(namespace string, reason ReleaseReason, held ti
 	n.releaseCounters[reason].Inc()
 	n.holdDuration.Observe(held.Seconds())
 }
+
+// ObserveBatch records the size of a batch. Its acquires need ObserveAcquire too.
+func (m *Metrics) ObserveBatch(operations int) { m.batchSizes.Observe(float64(operations)) }
 
 // CountWithdrawal counts a withdrawal that has taken effect.
 func (m *Metrics) CountWithdrawal() { m.withdrawals.Inc() }

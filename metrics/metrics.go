@@ -34,6 +34,7 @@ type Metrics struct {
 	requestCounters   *prometheus.CounterVec
 	requestDurations  *prometheus.HistogramVec
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
+	batchSizes        prometheus.Observer
 	withdrawals       prometheus.Counter
 	namedNamespaces   map[string]*namespaceMetrics // never changed
 	otherNamespaces   *namespaceMetrics

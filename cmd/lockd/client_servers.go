@@ -69,7 +69,11 @@ type clientServers []clientServer
 
 func newClientServers(c Config, l clientListeners, e exposure, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
 	isInsecure := e.insecurityOf(node)
-	service := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
+	metered := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
+	var service httpapi.Service = metered
+	if batches, ok := any(node).(httpapi.BatchService); ok {
+		service = meteredBatchService{metered, batches}
+	}
 	rest := httpapi.New(httpapi.Config{
 		ClusterID: node.ClusterID,
 		AuditLog:  auditLog,

@@ -77,9 +77,15 @@ func newCallerUsage(q Quotas) callerUsage {
 
 // countRequest returns a *QuotaError if the caller has sent too many requests.
 func (u *callerUsage) countRequest(caller string, now time.Time) error {
+	_, err := u.countRequests(caller, 1, now)
+	return err
+}
+
+// countRequests returns how many of n requests the caller's rate allows, and a *QuotaError if these are not all.
+func (u *callerUsage) countRequests(caller string, n int, now time.Time) (allowed int, err error) {
 	most := u.quotas.RequestsPerSecond
 	if most == 0 {
-		return nil
+		return n, nil
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -93,12 +99,15 @@ func (u *callerUsage) countRequest(caller string, now time.Time) error {
 		l = rate.NewLimiter(rate.Limit(most), most)
 		u.rates[caller] = l
 	}
-	r := l.ReserveN(now, 1)
-	if delay := r.DelayFrom(now); delay > 0 {
-		r.CancelAt(now)
-		return &QuotaError{quota: api.CallerRate, most: most, RetryAfter: delay}
+	for allowed < n && l.AllowN(now, 1) {
+		allowed++
 	}
-	return nil
+	if allowed == n {
+		return n, nil
+	}
+	r := l.ReserveN(now, 1)
+	defer r.CancelAt(now)
+	return allowed, &QuotaError{quota: api.CallerRate, most: most, RetryAfter: r.DelayFrom(now)}
 }
 
 // beginWait returns a *QuotaError if too many requests of the caller wait, and errTooManyWaits if
@@ -128,6 +137,16 @@ func (u *callerUsage) beginWait(caller string) (end func(), err error) {
 // the quota.
 func (g *Guard) CountRequest(c *access.Caller) error {
 	return g.noteRefusal(g.usage.countRequest(c.Name, time.Now()))
+}
+
+// CountRequests is CountRequest for n operations of a batch. It returns how many of them the quota allows, and an
+// error if these are not all.
+func (g *Guard) CountRequests(c *access.Caller, n int) (allowed int, err error) {
+	allowed, err = g.usage.countRequests(c.Name, n, time.Now())
+	for range n - allowed {
+		g.noteRefusal(err)
+	}
+	return allowed, err
 }
 
 // BeginWait counts a request that waits. It returns an error if too many requests of the caller

@@ -1,0 +1,156 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+
+	"lockd/internal/access"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+const batchPath = "/v1/batch"
+
+var errBatchRate = fmt.Errorf("%w: the caller has sent too many requests per second to a node, "+
+	"and each acquire counts as one; wait a moment, and send it in a new batch", lease.ErrQuotaExceeded)
+
+// executeBatch returns an error only if it has carried out no operation, or if the response cannot be sent.
+func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequest) error {
+	if err := req.checkAndFillDefaults(); err != nil {
+		return err
+	}
+	batch, err := x.newBatch(r, req)
+	if err != nil {
+		return err
+	}
+	service, ok := s.service.(BatchService)
+	if !ok {
+		return lease.ErrNotBatchable
+	}
+	secrets, err := s.loadLeaseProofs(r.Context())
+	if err != nil {
+		return err
+	}
+	batch.NewLease = &leasepb.NewLease{
+		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata, MadeBy: x.caller.LeaseMaker(),
+	}
+	batch.Operations = x.authorizeOperations(req.Operations, secrets)
+	if err := x.admitBatch(batch.Operations); err != nil {
+		return err
+	}
+	isRepeatable := batch.Lane != nil
+	if sent := len(batch.Operations); sent > 0 {
+		results, err := service.ExecuteBatch(r.Context(), batchCommand(batch, x.startedAt.UnixMilli()))
+		if err != nil {
+			return err
+		}
+		if len(results) != sent {
+			return fmt.Errorf("a batch of %d operations has %d results", sent, len(results))
+		}
+		x.takeResults(req.Operations, results)
+	}
+	return s.deliverBatch(x, r, req.Operations, isRepeatable)
+}
+
+func batchCommand(batch *leasepb.Batch, atUnixMillis int64) *leasepb.Command {
+	return &leasepb.Command{AtUnixMs: atUnixMillis, Op: &leasepb.Command_Batch{Batch: batch}}
+}
+
+// authorizeOperations returns the operations for the log. Those that lack an access rule or a valid secret are among
+// them, with a NodeRefusal: another node may accept a copy of the batch, so only the group can make a refusal final.
+func (x *requestContext) authorizeOperations(ops batchOperations, secrets *leaseProofs) []*leasepb.BatchOperation {
+	messages, ids := make([]leasepb.BatchOperation, len(ops)), make([]lease.ID, len(ops))
+	sent := make([]*leasepb.BatchOperation, 0, len(ops))
+	for i := range ops {
+		op, m := &ops[i], &messages[i]
+		if op.err != nil {
+			continue
+		}
+		m.Position, m.Namespace, m.Lock = uint32(i), string(op.Namespace), string(op.Lock)
+		if op.kind == batchAcquire {
+			m.Mode, m.Permits, m.Limit = leasepb.Mode(op.Mode), int64(op.Permits), int64(op.Limit)
+			if x.caller.MustMay(access.Lock, m.Namespace, m.Lock) != nil {
+				m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN
+			}
+			sent = append(sent, m)
+			continue
+		}
+		m.IsRelease, m.Token, m.LockDelayMs = true, uint64(op.token), roundUpToMillis(op.lockDelay)
+		switch id, err := secrets.verifySecret(string(op.secret)); err {
+		case nil:
+			ids[i] = id
+			m.Lease = ids[i][:]
+		case errNoSuchLease:
+			m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_SECRET
+		default: // this node cannot judge the secret yet, which must not become final
+			op.err = err
+			continue
+		}
+		sent = append(sent, m)
+	}
+	return sent
+}
+
+// admitBatch counts operations against the caller's rate, and refuses the acquires beyond it. A release with a valid
+// secret is free, and admits its batch. Without one, a caller who may lock nothing or has no rate left is refused
+// here, because recorded refusals would let it fill the log and the table of lanes.
+func (x *requestContext) admitBatch(ops []*leasepb.BatchOperation) error {
+	isFree := func(op *leasepb.BatchOperation) bool { return op.IsRelease && op.Lease != nil }
+	counted := 0
+	for _, op := range ops {
+		if !isFree(op) {
+			counted++
+		}
+	}
+	if counted == 0 {
+		return nil
+	}
+	hasRelease := counted < len(ops)
+	if !hasRelease {
+		if err := x.caller.MustMaySome(access.Lock, ""); err != nil {
+			return err
+		}
+	}
+	allowed, err := x.server.guard.CountRequests(&x.caller.Caller, counted)
+	if err == nil || allowed == 0 && !hasRelease {
+		return err
+	}
+	for _, op := range ops {
+		switch {
+		case isFree(op):
+		case allowed > 0:
+			allowed--
+		case op.NodeRefusal == leasepb.NodeRefusal_NODE_REFUSAL_NONE:
+			op.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_RATE
+		}
+	}
+	return nil
+}
+
+// takeResults gives the results to the operations that were sent. If one group has them all, the response names its
+// leader.
+func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchResult) {
+	firstGroup, isOneGroup := results[0].Group, true
+	for i := range ops {
+		op := &ops[i]
+		if op.err != nil {
+			continue
+		}
+		op.group, op.outcome, op.err = results[0].Group, results[0].Outcome, results[0].Err
+		results = results[1:]
+		// The refusal may be that of an earlier send, at another node.
+		switch op.outcome.GetNodeRefusal() {
+		case leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN:
+			need := access.Need{Verb: access.Lock, Namespace: string(op.Namespace), LockName: string(op.Lock)}
+			op.err = x.caller.Refuse(need)
+		case leasepb.NodeRefusal_NODE_REFUSAL_RATE:
+			op.err = errBatchRate
+		case leasepb.NodeRefusal_NODE_REFUSAL_SECRET:
+			op.err = errNoSuchLease
+		}
+		x.namespace, isOneGroup = string(op.Namespace), isOneGroup && op.group == firstGroup
+	}
+	if !isOneGroup {
+		x.namespace = ""
+	}
+}
