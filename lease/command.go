@@ -119,6 +119,10 @@ func operationOf(cmd *leasepb.Command) operation {
 		return forgetLostLocks{op.ForgetLostLocks}
 	case *leasepb.Command_TrimRegistrations:
 		return trimRegistrations{op.TrimRegistrations}
+	case *leasepb.Command_Batch:
+		return batch{op.Batch}
+	case *leasepb.Command_ForgetLanes:
+		return forgetLanes{op.ForgetLanes}
 	case *leasepb.Command_RemoveIdleLeases:
 		return removeIdleLeases{op.RemoveIdleLeases}
 	}

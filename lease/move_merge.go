@@ -20,7 +20,14 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	s.raiseIndexes()
 	s.invalidateAllTickets() // the home groups may have unlisted namespaces without a removal in this group
 	s.activeRanges = s.activeRanges.withRanges(in.activeRanges)
-	s.outcome.Timers = slices.AppendSeq(s.outcome.Timers, in.Timers)
+	for timer := range in.Timers {
+		if timer.ID.Kind != TimerLane { // mergeLane starts these
+			s.startTimer(timer)
+		}
+	}
+	for r := range in.lanes.Scan {
+		s.mergeLane(r)
+	}
 	u := &moveMerge{groupState: s, mergedState: in}
 	u.mergeLocks()
 	u.mergeRequests()

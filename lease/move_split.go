@@ -32,6 +32,7 @@ func (s *State) freezeRanges(m rangeMove) {
 	c.moveHomeLeases()
 	c.createRemoteLeases()
 	c.moveHomeRecords()
+	c.movingState.lanes, c.movingState.derived.laneBytes = s.lanes.Copy(), s.derived.laneBytes // R31
 	c.movingState.counter, c.movingState.lastArrivalNumber = s.counter, s.lastArrivalNumber
 	c.movingState.derived.recordBytes = c.movingState.computeRecordBytes()
 	s.derived.recordBytes -= c.movingState.derived.recordBytes

@@ -58,6 +58,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // first names it. With the word numbered, the attempt of a command is its number in a session, and
 // heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
 // owners and the metadata of a lock. With the word withdraw, an acquire is its own withdrawal.
+// batch_script_test.go has the commands for batches.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -135,6 +136,7 @@ func (s *script) run(text string) string {
 			}
 			s.locks()
 			s.transactions()
+			s.lanes()
 			s.moves()
 			block, expected = nil, true
 		case expected && trimmed == "":
@@ -169,6 +171,8 @@ func (s *script) command(line string) {
 			s.t.Fatal(err)
 		}
 		s.state.recordBudget = budget
+	case "lane-budget":
+		s.state.laneBudget = int64(s.parseNumber(c.arg(0)))
 	case "group":
 		s.groups[s.group] = s.state
 		s.group = c.arg(0)
@@ -274,7 +278,7 @@ func (s *script) snapshot() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	restored.recordBudget = s.state.recordBudget
+	restored.recordBudget, restored.laneBudget = s.state.recordBudget, s.state.laneBudget
 	s.state = restored
 }
 
@@ -387,7 +391,7 @@ func (s *script) result(r *leasepb.Result) string {
 	if len(r.RemoteNamespaces) > 0 {
 		text += " remote=" + strings.Join(r.RemoteNamespaces, ",")
 	}
-	return text
+	return text + s.outcomesText(r.Outcomes)
 }
 
 func (s *script) grants(list []*leasepb.Grant) string {
@@ -411,6 +415,8 @@ func (s *script) timer(c TimerChange) string {
 		what = fmt.Sprintf("wait %s %s/%s %d/%d", s.names[id.Lease], id.Namespace, id.Lock, id.Boot, id.Number)
 	case TimerLockDelay:
 		what = fmt.Sprintf("delay %s/%s index=%d", id.Namespace, id.Lock, id.Number)
+	case TimerLane:
+		what = fmt.Sprintf("lane %s index=%d", s.keys[id.Key], id.Number)
 	case TimerIdempotencyKey:
 		what = fmt.Sprintf("key %s index=%d", s.keys[id.Key], id.Number)
 	}
@@ -765,7 +771,7 @@ func (s *script) build(c call) *leasepb.Command {
 			Hash: hash[:], Index: c.number("index", 0), HomeHash: HashNamespace(c.option("ns", "jobs")),
 		}}}}
 	default:
-		if !s.buildMove(c, cmd) {
+		if !s.buildMove(c, cmd) && !s.buildBatch(c, cmd) {
 			s.buildTransaction(c, cmd)
 		}
 	}

@@ -26,6 +26,7 @@ func (s *State) Snapshot() *Snapshot {
 	c.transactions = s.transactions.Copy()
 	c.endedLeases = s.endedLeases.Copy()
 	c.keyRecords = s.keyRecords.Copy()
+	c.lanes = s.lanes.Copy()
 	c.lockIndexes.removed = slices.Clone(s.lockIndexes.removed)
 	c.tickets.bySlot = slices.Clone(s.tickets.bySlot)
 	s.generation++

@@ -33,6 +33,7 @@ const (
 	recordPartlyReleasedLease // since format 2
 	recordLostLock            // since format 3
 	recordTickets             // since format 6
+	recordLane                // since format 6
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -64,6 +65,7 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	codeTree(c, recordTransaction, s.transactions, (*transaction).code)
 	codeTree(c, recordEndedLease, s.endedLeases, (*endedLease).code)
 	codeTree(c, recordKey, s.keyRecords, (*keyRecord).code)
+	codeTree(c, recordLane, s.lanes, (*laneRecord).code)
 }
 
 // codeTree writes the records of a tree, or reads them into it.

@@ -19,6 +19,7 @@ type State struct {
 	generation uint64
 	// recordBudget has another value than the constant only in tests.
 	recordBudget int
+	laneBudget   int64   // in bytes; likewise
 	outcome      Outcome // of the present or last entry
 	scratch      applyScratch
 }
@@ -49,6 +50,7 @@ type replicatedState struct {
 	transactions   *btree.BTreeG[*transaction]
 	endedLeases    *btree.BTreeG[*endedLease]
 	keyRecords     *btree.BTreeG[*keyRecord]
+	lanes          *btree.BTreeG[*laneRecord]
 }
 
 // applyScratch is the working memory of one Apply.
@@ -82,6 +84,7 @@ type lookupKeys struct {
 	keyRecord     keyRecord
 	transaction   transaction
 	intent        intent
+	lane          laneRecord
 }
 
 // New returns the state of a new group. It owns no ranges, and refuses all commands
@@ -89,6 +92,7 @@ type lookupKeys struct {
 func New() *State {
 	return &State{
 		recordBudget: defaultRecordBudget,
+		laneBudget:   defaultLaneBudget,
 		replicatedState: replicatedState{
 			format:         firstFormat,
 			leases:         newOrderedTree(lessLease),
@@ -97,6 +101,7 @@ func New() *State {
 			transactions:   newOrderedTree(lessTransaction),
 			endedLeases:    newOrderedTree(lessEndedLease),
 			keyRecords:     newOrderedTree(lessKeyRecord),
+			lanes:          newOrderedTree(lessLaneRecord),
 		},
 		derived: newDerivedState(),
 	}
@@ -279,6 +284,9 @@ type Stats struct {
 	// Transactions are those of leases with their home here, EndedLeases are not yet
 	// acknowledged by all groups, and Intents are locks reserved here.
 	Transactions, EndedLeases, Intents int
+	// Lanes have a record here. LaneBytes is the memory of these records, which Bytes does not include.
+	Lanes     int
+	LaneBytes int64
 	// OpenMoves are frozen or staged. The other totals do not include their records.
 	OpenMoves int
 	// FirstQueuedAtUnixMs is the time at which the oldest waiting request was queued, and 0 if
@@ -304,6 +312,7 @@ func (s *State) Stats() Stats {
 		Bytes:           s.stateBytes(),
 
 		Transactions: s.transactions.Len(), EndedLeases: s.endedLeases.Len(), Intents: s.derived.intents.Len(),
+		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneBytes,
 		OpenMoves: len(s.frozenRanges) + len(s.stagedRanges), FirstQueuedAtUnixMs: firstQueuedAt,
 	}
 }

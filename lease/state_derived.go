@@ -29,6 +29,7 @@ type totals struct {
 	remoteLeaseCount int
 	lostLockCount    int   // in the records of all leases
 	recordBytes      int64 // size of most records, in bytes (state_size.go)
+	laneBytes        int64 // size of the records of lanes
 }
 
 func newDerivedState() derivedState {
@@ -60,6 +61,9 @@ func (s *State) deriveIndexes() {
 	}
 	for r := range s.queuedRequests.Scan {
 		s.indexHoldDependencies(r, indexed)
+	}
+	for r := range s.lanes.Scan {
+		s.derived.laneBytes += r.sizeBytes()
 	}
 	s.derived.recordBytes = s.computeRecordBytes()
 }

@@ -15,6 +15,7 @@ const (
 	TimerWait                                // the wait of an attempt; the leader proposes Cancel
 	TimerLockDelay                           // a lock-delay; the leader proposes EndLockDelay
 	TimerIdempotencyKey                      // the retention of a key; the leader proposes ForgetKeys
+	TimerLane                                // the retention of a lane's record; the leader proposes ForgetLanes
 )
 
 // KeyRetention is how long an idempotency key is remembered after the answer.
@@ -29,10 +30,10 @@ type TimerID struct {
 	Namespace, Lock string
 	// Boot is that of the attempt, for TimerWait.
 	Boot uint64
-	// Number is that of the attempt, for TimerWait. For TimerLockDelay and
-	// TimerIdempotencyKey, it is the index that EndLockDelay or ForgetKeys must name.
+	// Number is that of the attempt, for TimerWait. For TimerLockDelay, TimerIdempotencyKey
+	// and TimerLane, it is the index that the leader's command must name.
 	Number   uint64
-	Key      [16]byte // for TimerIdempotencyKey
+	Key      [16]byte // for TimerIdempotencyKey and TimerLane
 	HomeHash uint64   // for TimerIdempotencyKey: hash of the namespace that stores the key
 }
 
@@ -73,6 +74,11 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 	}
 	for c := range s.derived.lockDelays.Scan {
 		if !yield(c.expiryTimer()) {
+			return
+		}
+	}
+	for r := range s.lanes.Scan {
+		if !yield(r.expiryTimer()) {
 			return
 		}
 	}

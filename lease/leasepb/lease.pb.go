@@ -670,6 +670,7 @@ type Command struct {
 	//	*Command_ForgetLostLocks
 	//	*Command_TrimRegistrations
 	//	*Command_Batch
+	//	*Command_ForgetLanes
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1072,6 +1073,15 @@ func (x *Command) GetBatch() *Batch {
 	return nil
 }
 
+func (x *Command) GetForgetLanes() *ForgetLanes {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ForgetLanes); ok {
+			return x.ForgetLanes
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1208,6 +1218,10 @@ type Command_Batch struct {
 	Batch *Batch `protobuf:"bytes,56,opt,name=batch,proto3,oneof"` // since format 6
 }
 
+type Command_ForgetLanes struct {
+	ForgetLanes *ForgetLanes `protobuf:"bytes,57,opt,name=forget_lanes,json=forgetLanes,proto3,oneof"` // since format 6
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1273,6 +1287,8 @@ func (*Command_ForgetLostLocks) isCommand_Op() {}
 func (*Command_TrimRegistrations) isCommand_Op() {}
 
 func (*Command_Batch) isCommand_Op() {}
+
+func (*Command_ForgetLanes) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -2471,6 +2487,103 @@ func (x *BatchOperation) GetNodeRefusal() NodeRefusal {
 	return NodeRefusal_NODE_REFUSAL_NONE
 }
 
+// ForgetLanes deletes the records of lanes, unless they were used since.
+type ForgetLanes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lanes         []*LaneRef             `protobuf:"bytes,1,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetLanes) Reset() {
+	*x = ForgetLanes{}
+	mi := &file_lease_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetLanes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetLanes) ProtoMessage() {}
+
+func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetLanes.ProtoReflect.Descriptor instead.
+func (*ForgetLanes) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ForgetLanes) GetLanes() []*LaneRef {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+type LaneRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lane          []byte                 `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
+	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // of the record's last use
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LaneRef) Reset() {
+	*x = LaneRef{}
+	mi := &file_lease_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LaneRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LaneRef) ProtoMessage() {}
+
+func (x *LaneRef) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
+func (*LaneRef) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *LaneRef) GetLane() []byte {
+	if x != nil {
+		return x.Lane
+	}
+	return nil
+}
+
+func (x *LaneRef) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // BatchOutcome is the result of one operation. WRONG_GROUP, UNAVAILABLE, STALE_SEQUENCE and IDEMPOTENCY_MISMATCH are
 // not recorded.
 type BatchOutcome struct {
@@ -2488,7 +2601,7 @@ type BatchOutcome struct {
 
 func (x *BatchOutcome) Reset() {
 	*x = BatchOutcome{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2613,7 @@ func (x *BatchOutcome) String() string {
 func (*BatchOutcome) ProtoMessage() {}
 
 func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2513,7 +2626,7 @@ func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOutcome.ProtoReflect.Descriptor instead.
 func (*BatchOutcome) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BatchOutcome) GetCode() Code {
@@ -2576,7 +2689,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2588,7 +2701,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2601,7 +2714,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -2657,7 +2770,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2782,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2795,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Release) GetLease() []byte {
@@ -2774,7 +2887,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2899,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2912,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -2834,7 +2947,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +2959,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +2972,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -2905,7 +3018,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2917,7 +3030,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2930,7 +3043,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -2987,7 +3100,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3112,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3125,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -3084,7 +3197,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3209,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3222,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -3152,7 +3265,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3277,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3290,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -3220,7 +3333,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3345,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3358,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -3307,7 +3420,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3319,7 +3432,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3332,7 +3445,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -3353,7 +3466,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3365,7 +3478,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3378,7 +3491,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -3417,7 +3530,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3542,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3555,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -3498,7 +3611,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3623,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3636,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -3545,7 +3658,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3670,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3683,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -3612,7 +3725,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3737,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +3750,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -3658,7 +3771,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3670,7 +3783,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3683,7 +3796,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -3718,7 +3831,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3730,7 +3843,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3743,7 +3856,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -3765,7 +3878,7 @@ type TrimRegistrations struct {
 
 func (x *TrimRegistrations) Reset() {
 	*x = TrimRegistrations{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +3890,7 @@ func (x *TrimRegistrations) String() string {
 func (*TrimRegistrations) ProtoMessage() {}
 
 func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +3903,7 @@ func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
 func (*TrimRegistrations) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
@@ -3832,7 +3945,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +3957,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3970,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -3931,7 +4044,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3943,7 +4056,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3956,7 +4069,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -4000,7 +4113,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4125,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4138,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -4061,7 +4174,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4186,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4199,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -4115,7 +4228,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4127,7 +4240,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4253,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -4189,7 +4302,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4201,7 +4314,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4214,7 +4327,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -4269,7 +4382,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4394,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4407,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -4314,7 +4427,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4326,7 +4439,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4339,7 +4452,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -4359,7 +4472,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4371,7 +4484,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4384,7 +4497,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -4416,7 +4529,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4541,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4554,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -4490,7 +4603,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4615,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,7 +4628,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -4543,7 +4656,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4668,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4681,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4595,7 +4708,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4607,7 +4720,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4620,7 +4733,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4647,7 +4760,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4772,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +4785,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4699,7 +4812,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4824,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4837,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -4745,7 +4858,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4757,7 +4870,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4770,7 +4883,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -4804,7 +4917,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4929,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4942,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -4845,7 +4958,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4857,7 +4970,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4870,7 +4983,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -4897,7 +5010,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4909,7 +5022,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4922,7 +5035,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -4949,7 +5062,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4961,7 +5074,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4974,7 +5087,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Import) GetMove() *Move {
@@ -5024,7 +5137,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5149,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5162,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -5083,7 +5196,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5208,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5221,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -5128,7 +5241,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5253,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5266,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -5173,7 +5286,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5185,7 +5298,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5198,7 +5311,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -5273,7 +5386,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5285,7 +5398,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5298,7 +5411,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Result) GetCode() Code {
@@ -5598,7 +5711,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5610,7 +5723,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5623,7 +5736,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -5700,7 +5813,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5825,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5725,7 +5838,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -5816,7 +5929,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5828,7 +5941,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5841,7 +5954,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -5936,7 +6049,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5948,7 +6061,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5961,7 +6074,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{66}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -6126,7 +6239,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6251,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6264,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{67}
+	return file_lease_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -6272,7 +6385,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6397,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6410,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{68}
+	return file_lease_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6380,7 +6493,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xa9\x13\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xeb\x13\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -6426,7 +6539,8 @@ const file_lease_proto_rawDesc = "" +
 	"\bregister\x18& \x01(\v2\x18.lockd.lease.v1.RegisterH\x00R\bregister\x12M\n" +
 	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocks\x12R\n" +
 	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrations\x12-\n" +
-	"\x05batch\x188 \x01(\v2\x15.lockd.lease.v1.BatchH\x00R\x05batchB\x04\n" +
+	"\x05batch\x188 \x01(\v2\x15.lockd.lease.v1.BatchH\x00R\x05batch\x12@\n" +
+	"\fforget_lanes\x189 \x01(\v2\x1b.lockd.lease.v1.ForgetLanesH\x00R\vforgetLanesB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -6525,7 +6639,12 @@ const file_lease_proto_rawDesc = "" +
 	"\x05token\x18\t \x01(\x04R\x05token\x12\"\n" +
 	"\rlock_delay_ms\x18\n" +
 	" \x01(\x03R\vlockDelayMs\x12>\n" +
-	"\fnode_refusal\x18\v \x01(\x0e2\x1b.lockd.lease.v1.NodeRefusalR\vnodeRefusal\"\xfc\x01\n" +
+	"\fnode_refusal\x18\v \x01(\x0e2\x1b.lockd.lease.v1.NodeRefusalR\vnodeRefusal\"<\n" +
+	"\vForgetLanes\x12-\n" +
+	"\x05lanes\x18\x01 \x03(\v2\x17.lockd.lease.v1.LaneRefR\x05lanes\"3\n" +
+	"\aLaneRef\x12\x12\n" +
+	"\x04lane\x18\x01 \x01(\fR\x04lane\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xfc\x01\n" +
 	"\fBatchOutcome\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12>\n" +
@@ -6948,7 +7067,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -6977,56 +7096,58 @@ var file_lease_proto_goTypes = []any{
 	(*ForgetLostLocks)(nil),       // 24: lockd.lease.v1.ForgetLostLocks
 	(*Batch)(nil),                 // 25: lockd.lease.v1.Batch
 	(*BatchOperation)(nil),        // 26: lockd.lease.v1.BatchOperation
-	(*BatchOutcome)(nil),          // 27: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 28: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 29: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 30: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 31: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 32: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 33: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 34: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 35: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 36: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 37: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 38: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 39: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 40: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 41: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 42: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 43: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 44: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 45: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 46: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 47: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 48: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 49: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 50: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 51: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 52: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 53: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 54: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 55: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 56: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 57: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 58: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 59: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 60: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 61: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 62: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 63: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 64: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 65: lockd.lease.v1.Import
-	(*Activate)(nil),              // 66: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 67: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 68: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 69: lockd.lease.v1.Discard
-	(*Result)(nil),                // 70: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 71: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 72: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 73: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 74: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 75: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 76: lockd.lease.v1.Event
+	(*ForgetLanes)(nil),           // 27: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 28: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 29: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 30: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 31: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 32: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 33: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 34: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 35: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 36: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 37: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 38: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 39: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 40: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 41: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 42: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 43: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 44: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 45: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 46: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 47: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 48: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 49: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 50: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 51: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 52: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 53: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 54: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 55: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 56: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 57: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 58: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 59: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 60: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 61: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 62: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 63: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 64: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 65: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 66: lockd.lease.v1.Freeze
+	(*Import)(nil),                // 67: lockd.lease.v1.Import
+	(*Activate)(nil),              // 68: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 69: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 70: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 71: lockd.lease.v1.Discard
+	(*Result)(nil),                // 72: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 73: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 74: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 75: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 76: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 77: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 78: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -7035,132 +7156,134 @@ var file_lease_proto_depIdxs = []int32{
 	14,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
 	17,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	20,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	29,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	46,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	47,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	51,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	52,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	53,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	60,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	31,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	33,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	36,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	37,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	39,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	40,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	42,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	64,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	65,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	66,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	67,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	68,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	69,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	62,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	48,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	49,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	31,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	48,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	49,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	53,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	54,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	55,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	62,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	33,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	35,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	38,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	39,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	41,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	42,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	44,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	66,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	67,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	68,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	69,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	70,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	71,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	64,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	50,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	51,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	15,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	55,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	44,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	57,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	46,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
 	22,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
 	24,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	45,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	47,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
 	25,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	13,  // 36: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	13,  // 37: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 38: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	16,  // 39: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 40: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	16,  // 41: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	18,  // 42: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	19,  // 43: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 44: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	23,  // 45: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	21,  // 46: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	11,  // 47: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	71,  // 48: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	16,  // 49: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	26,  // 50: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
-	0,   // 51: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 52: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	6,   // 53: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 54: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	28,  // 55: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 56: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	30,  // 57: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	20,  // 58: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	30,  // 59: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 60: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	32,  // 61: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 62: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 63: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	34,  // 64: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 65: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	30,  // 66: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	30,  // 67: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	32,  // 68: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	19,  // 69: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	38,  // 70: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	41,  // 71: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	71,  // 72: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	43,  // 73: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	43,  // 74: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	43,  // 75: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 76: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	19,  // 77: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 78: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	61,  // 79: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	50,  // 80: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 81: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 82: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	54,  // 83: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 84: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	58,  // 85: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	59,  // 86: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	57,  // 87: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	35,  // 88: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	56,  // 89: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	61,  // 90: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	54,  // 91: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	61,  // 92: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	13,  // 93: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	63,  // 94: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	63,  // 95: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	63,  // 96: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	63,  // 97: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	63,  // 98: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	63,  // 99: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 100: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	71,  // 101: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	71,  // 102: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 103: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 104: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19,  // 105: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	30,  // 106: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	74,  // 107: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	50,  // 108: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	43,  // 109: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	61,  // 110: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	23,  // 111: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	27,  // 112: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	0,   // 113: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 114: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 115: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 116: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 117: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 118: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	72,  // 119: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	73,  // 120: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	73,  // 121: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	8,   // 122: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	71,  // 123: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	71,  // 124: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 125: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 126: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	127, // [127:127] is the sub-list for method output_type
-	127, // [127:127] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	27,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	13,  // 37: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	13,  // 38: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 39: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	16,  // 40: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 41: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	16,  // 42: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	18,  // 43: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	19,  // 44: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 45: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	23,  // 46: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	21,  // 47: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	11,  // 48: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	73,  // 49: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	16,  // 50: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	26,  // 51: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 52: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 53: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	28,  // 54: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	6,   // 55: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 56: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	30,  // 57: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 58: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	32,  // 59: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	20,  // 60: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	32,  // 61: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 62: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	34,  // 63: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 64: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 65: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	36,  // 66: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 67: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	32,  // 68: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	32,  // 69: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	34,  // 70: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	19,  // 71: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	40,  // 72: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	43,  // 73: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	73,  // 74: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	45,  // 75: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	45,  // 76: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	45,  // 77: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 78: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	19,  // 79: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 80: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	63,  // 81: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	52,  // 82: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 83: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 84: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	56,  // 85: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 86: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	60,  // 87: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	61,  // 88: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	59,  // 89: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	37,  // 90: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	58,  // 91: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	63,  // 92: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	56,  // 93: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	63,  // 94: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	13,  // 95: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	65,  // 96: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	65,  // 97: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	65,  // 98: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	65,  // 99: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	65,  // 100: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	65,  // 101: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 102: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	73,  // 103: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	73,  // 104: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 105: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 106: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	19,  // 107: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	32,  // 108: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	76,  // 109: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	52,  // 110: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	45,  // 111: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	63,  // 112: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	23,  // 113: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	29,  // 114: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	0,   // 115: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 116: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 117: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 118: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 119: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 120: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	74,  // 121: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	75,  // 122: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	75,  // 123: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	8,   // 124: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	73,  // 125: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	73,  // 126: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 127: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 128: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	129, // [129:129] is the sub-list for method output_type
+	129, // [129:129] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -7202,18 +7325,19 @@ func file_lease_proto_init() {
 		(*Command_ForgetLostLocks)(nil),
 		(*Command_TrimRegistrations)(nil),
 		(*Command_Batch)(nil),
+		(*Command_ForgetLanes)(nil),
 	}
-	file_lease_proto_msgTypes[39].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[43].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[64].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[67].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[41].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[45].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[66].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[69].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   69,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -100,6 +100,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	l.waiting.noteGrantedSend(now, cmd, o.Result)
 	l.waiting.answerRequests(now, proposed, o)
 	l.completeResult(now, o.Result)
+	l.completeOutcomes(now, o.Result.Outcomes)
 	l.now = now
 	l.coordinator.followTransactions(cmd, o)
 	l.participant.trackIntents(now, cmd, o)

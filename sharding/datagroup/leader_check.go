@@ -50,6 +50,7 @@ func (l *shardLeader) checkInvariants() error {
 	if err := cmp.Or(
 		checkTimers(&l.timers.leaseTimers, &needed.leaseTimers), checkTimers(&l.timers.waitTimers, &needed.waitTimers),
 		checkTimers(&l.timers.lockDelayTimers, &needed.lockDelayTimers), checkTimers(&l.timers.keyTimers, &needed.keyTimers),
+		checkTimers(&l.timers.laneTimers, &needed.laneTimers),
 	); err != nil {
 		return err
 	}

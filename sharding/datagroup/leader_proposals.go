@@ -39,6 +39,7 @@ const (
 type openEntries struct {
 	expires, cancels, lockDelayEnds, forgets int
 	checkpoints, promises, ttlChanges        int
+	laneForgets                              int
 	proceeds                                 int // at most one, so that commands of clients are applied in between
 }
 
@@ -56,6 +57,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.cancelOverdueWaits()
 	l.endLockDelays()
 	l.forgetKeys()
+	l.forgetLanes()
 	l.checkpoints.proposeCheckpoints()
 	l.checkpointPromises()
 	l.participant.resolveDueIntents()
@@ -376,6 +378,9 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	}
 	if l.openEntries.forgets < maxForgets {
 		at = consensus.EarlierTime(at, l.timers.keyTimers.firstCheckAt())
+	}
+	if l.openEntries.laneForgets < maxForgets {
+		at = consensus.EarlierTime(at, l.timers.laneTimers.firstCheckAt())
 	}
 	if l.mayCheckpointPromises() {
 		at = consensus.EarlierTime(at, l.timers.promiseTimers.firstCheckAt())

@@ -34,6 +34,7 @@ type leaderTimers struct {
 	waitTimers      timerHeap[lease.AttemptID]
 	lockDelayTimers timerHeap[lockDelayID]
 	keyTimers       timerHeap[idempotencyKey]
+	laneTimers      timerHeap[laneUse]
 	// promiseTimers fire when the promise of a lease is due for a checkpoint (leader_promises.go).
 	promiseTimers timerHeap[lease.ID]
 }
@@ -69,12 +70,15 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 			t.lockDelayTimers.appendTimer(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
 		case lease.TimerIdempotencyKey:
 			t.keyTimers.appendTimer(now, idempotencyKey{id.HomeHash, id.Key, id.Number}, c)
+		case lease.TimerLane:
+			t.laneTimers.appendTimer(now, laneUse{id.Key, id.Number}, c)
 		}
 	}
 	heap.Init(&t.leaseTimers)
 	heap.Init(&t.waitTimers)
 	heap.Init(&t.lockDelayTimers)
 	heap.Init(&t.keyTimers)
+	heap.Init(&t.laneTimers)
 	return t
 }
 
@@ -102,6 +106,8 @@ func (t *leaderTimers) applyChange(now time.Duration, c lease.TimerChange) {
 		t.lockDelayTimers.applyChange(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
 	case lease.TimerIdempotencyKey:
 		t.keyTimers.applyChange(now, idempotencyKey{id.HomeHash, id.Key, id.Number}, c)
+	case lease.TimerLane:
+		t.laneTimers.applyChange(now, laneUse{id.Key, id.Number}, c)
 	}
 }
 
@@ -111,9 +117,10 @@ func timerAttemptID(id lease.TimerID) lease.AttemptID {
 
 func (t *leaderTimers) setResumedAt(at time.Duration) {
 	t.leaseTimers.resumedAt, t.waitTimers.resumedAt, t.lockDelayTimers.resumedAt, t.keyTimers.resumedAt = at, at, at, at
+	t.laneTimers.resumedAt = at
 }
 
-// leaderTimer is the timer of a lease, a wait, a lock-delay or an idempotency key.
+// leaderTimer is the timer of a lease, a wait, a lock-delay, an idempotency key or a lane.
 type leaderTimer[K comparable] struct {
 	id           K
 	fullDuration time.Duration

@@ -116,7 +116,7 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 	}
 	if s.leader == nil {
 		if outcome.Result != nil { // a lost leadership may still answer a request with it
-			outcome.Result.ExpiresInMs = unknownExpiry
+			markExpiriesUnknown(outcome.Result)
 		}
 		return outcome.Result
 	}

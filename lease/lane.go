@@ -1,0 +1,195 @@
+package lease
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// A group keeps one record for each lane, with the outcomes of the lane's latest batch (R31). The record belongs to
+// no namespace, so a move copies all records, and the old group keeps its own.
+
+// Sizes of a lane's record, and the budget of all records of a group, in bytes. They are part of the format, because
+// all replicas must refuse the same operations. The budget also limits what the records add to every move.
+const (
+	laneRecordBytes   = 300 // with its timer at the leader
+	laneOutcomeBytes  = 32
+	defaultLaneBudget = 16 << 20
+)
+
+// laneID is the hash over a caller and its lane. It yields no lease secret, but is kept out of messages anyway.
+type laneID [16]byte
+
+// laneRecord is never changed in place.
+type laneRecord struct {
+	id       laneID
+	sequence uint64
+	bodyHash KeyHash
+	// isAmbiguous is set if a move has shown that the client used the sequence number for two different batches. The
+	// record then matches neither, because it cannot list the outcomes of both.
+	isAmbiguous bool
+	// index identifies the last use of the record for ForgetLanes.
+	index    uint64
+	outcomes laneOutcomes
+}
+
+// laneOutcome is the recorded outcome of an operation.
+type laneOutcome struct {
+	token       uint64 // granted or released
+	lease       ID     // of a grant
+	position    uint8
+	code        uint8 // a leasepb.Code
+	nodeRefusal uint8 // a leasepb.NodeRefusal
+}
+
+// laneOutcomes are in order of position.
+type laneOutcomes []laneOutcome
+
+func (outcomes laneOutcomes) at(position uint8) *laneOutcome {
+	i, found := slices.BinarySearchFunc(outcomes, position, func(o laneOutcome, position uint8) int {
+		return cmp.Compare(o.position, position)
+	})
+	if !found {
+		return nil
+	}
+	return &outcomes[i]
+}
+
+// union adds the outcomes of other positions. It changes neither list.
+func (outcomes laneOutcomes) union(others laneOutcomes) laneOutcomes {
+	if len(outcomes) == 0 {
+		return others
+	}
+	all := slices.Clip(outcomes)
+	for _, o := range others {
+		if outcomes.at(o.position) == nil {
+			all = append(all, o)
+		}
+	}
+	if len(all) > len(outcomes) {
+		slices.SortFunc(all, func(a, b laneOutcome) int { return cmp.Compare(a.position, b.position) })
+	}
+	return all
+}
+
+func lessLaneRecord(a, b *laneRecord) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }
+
+func (r *laneRecord) sizeBytes() int64 {
+	return laneRecordBytes + laneOutcomeBytes*int64(len(r.outcomes))
+}
+
+func (r *laneRecord) expiryTimer() TimerChange {
+	return TimerChange{ID: TimerID{Kind: TimerLane, Key: r.id, Number: r.index}, Duration: KeyRetention}
+}
+
+func (s *State) laneRecord(id laneID) *laneRecord {
+	s.scratch.lookupKeys.lane.id = id
+	r, _ := s.lanes.Get(&s.scratch.lookupKeys.lane)
+	return r
+}
+
+// storeLane replaces the record of a lane, and starts its retention anew. The new index voids a ForgetLanes that is
+// already proposed.
+func (s *State) storeLane(r laneRecord) {
+	r.index = s.nextNumber()
+	if old, replaced := s.lanes.Set(&r); replaced {
+		s.derived.laneBytes -= old.sizeBytes()
+		s.stopTimer(old.expiryTimer())
+	}
+	s.derived.laneBytes += r.sizeBytes()
+	s.startTimer(r.expiryTimer())
+}
+
+// mergeLane adds a record that a move has copied. It ignores the budget, because no outcome may be lost.
+func (s *State) mergeLane(in *laneRecord) {
+	merged := *in
+	switch own := s.laneRecord(in.id); {
+	case own == nil || own.sequence < in.sequence:
+	case own.sequence > in.sequence:
+		return
+	case own.isAmbiguous || in.isAmbiguous || own.bodyHash != in.bodyHash:
+		merged = laneRecord{id: in.id, sequence: in.sequence, isAmbiguous: true}
+	default:
+		merged.outcomes = in.outcomes.union(own.outcomes)
+	}
+	s.storeLane(merged)
+}
+
+// forgetLanes deletes the records of lanes when their retention has ended on the leader's clock.
+type forgetLanes struct{ *leasepb.ForgetLanes }
+
+func (cmd forgetLanes) validate() string {
+	for _, ref := range cmd.GetLanes() {
+		if len(ref.GetLane()) != len(laneID{}) {
+			return "malformed lane"
+		}
+	}
+	return ""
+}
+
+func (forgetLanes) isLeaderOnly() bool { return true }
+
+func (cmd forgetLanes) apply(s *State) *leasepb.Result {
+	for _, ref := range cmd.GetLanes() {
+		if r := s.laneRecord(laneID(ref.Lane)); r != nil && r.index == ref.Index {
+			s.lanes.Delete(r)
+			s.derived.laneBytes -= r.sizeBytes()
+			s.stopTimer(r.expiryTimer())
+		}
+	}
+	return &leasepb.Result{}
+}
+
+func (r *laneRecord) code(c *snapshotCodec) {
+	c.codeBytes(r.id[:])
+	codeNumber(c, &r.sequence)
+	c.codeBytes(r.bodyHash[:])
+	c.codeFlags(&r.isAmbiguous)
+	codeNumber(c, &r.index)
+	codeList(c, (*[]laneOutcome)(&r.outcomes), (*laneOutcome).codeFields)
+	c.endRecord()
+}
+
+func (o *laneOutcome) codeFields(c *snapshotCodec) {
+	codeNumber(c, &o.position)
+	codeNumber(c, &o.code)
+	codeNumber(c, &o.nodeRefusal)
+	codeNumber(c, &o.token)
+	isGrant := o.isGrant()
+	if c.codeFlags(&isGrant); isGrant {
+		c.codeBytes(o.lease[:])
+	}
+}
+
+func (o *laneOutcome) isGrant() bool { return o.lease != ID{} }
+
+func (c *stateChecker) checkLane(r *laneRecord) {
+	s := c.state
+	require := c.subject("lane with index", r.index)
+	require(s.format >= BatchFormat, "the format has no lanes")
+	require(r.sequence > 0 && r.index > 0 && r.index <= s.counter, "its sequence number or index is out of range")
+	require(!r.isAmbiguous || len(r.outcomes) == 0, "it is ambiguous, and has outcomes")
+	for i := range r.outcomes {
+		o := &r.outcomes[i]
+		require(i == 0 || r.outcomes[i-1].position < o.position, "its positions are out of order")
+		if !o.isWellFormed() || o.token > s.counter {
+			require(false, fmt.Sprintf("the outcome at position %d is malformed", o.position))
+		}
+	}
+}
+
+func (o *laneOutcome) isWellFormed() bool {
+	code, refusal := leasepb.Code(o.code), leasepb.NodeRefusal(o.nodeRefusal)
+	switch code {
+	case leasepb.Code_OK:
+		return o.token > 0 && refusal == leasepb.NodeRefusal_NODE_REFUSAL_NONE
+	case leasepb.Code_WRONG_GROUP, leasepb.Code_UNAVAILABLE, leasepb.Code_STALE_SEQUENCE,
+		leasepb.Code_IDEMPOTENCY_MISMATCH, leasepb.Code_QUEUED, leasepb.Code_RESERVED:
+		return false
+	}
+	hasRefusal := refusal != leasepb.NodeRefusal_NODE_REFUSAL_NONE
+	return o.token == 0 && !o.isGrant() && isValidNodeRefusal(refusal) && hasRefusal == (code == leasepb.Code_REFUSED_BY_NODE)
+}
