@@ -85,10 +85,7 @@ func (c *Client) acquire(
 	if len(wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
-	a := &acquisition{
-		client: c, callerCtx: ctx, generation: g, workDone: workDone, wants: wants, key: rand.Text(),
-		answers: make(chan acquireAnswer), returned: make(chan struct{}),
-	}
+	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, wants: wants}
 	for _, w := range wants {
 		name, err := ParseName(w.Name)
 		if err != nil {
@@ -102,13 +99,28 @@ func (c *Client) acquire(
 	if err := g.err(ctx); err != nil {
 		return nil, a.describe(err)
 	}
-	a.plan = planWait(ctx, c.clock(), maxWait)
-	a.requestCtx, a.cancelRequests = context.WithCancel(context.WithoutCancel(ctx))
+	now := c.clock()
+	a.plan = planWait(ctx, now, maxWait)
+	l, err := a.tryInBatch(now)
+	if l == nil && err == nil {
+		ordinary := a // only this copy escapes to the heap
+		l, err = ordinary.takeOrdinaryRoute()
+	}
+	if err != nil {
+		return nil, a.describe(err)
+	}
+	return l, nil
+}
+
+// takeOrdinaryRoute acquires the locks with requests of their own.
+func (a *acquisition) takeOrdinaryRoute() (*Lock, error) {
+	a.key, a.answers, a.returned = rand.Text(), make(chan acquireAnswer), make(chan struct{})
+	a.requestCtx, a.cancelRequests = context.WithCancel(context.WithoutCancel(a.callerCtx))
 	l, err := a.run()
 	close(a.returned)
 	if err != nil {
 		a.cancelRequests()
-		return nil, a.describe(err)
+		return nil, err
 	}
 	// The grant answers the other requests too. To cancel them at once would cost their
 	// connections.
@@ -127,7 +139,10 @@ func planWait(ctx context.Context, now, maxWait time.Duration) waitPlan {
 	}
 	deadline, bounded := ctx.Deadline()
 	total := cmp.Or(maxWait, endlessWait)
-	if left := time.Until(deadline); bounded && (maxWait == 0 || left < maxWait) {
+	if !bounded {
+		return newWaitPlan(now, total)
+	}
+	if left := time.Until(deadline); maxWait == 0 || left < maxWait {
 		total = max(left-min(left/5, deadlineMargin), 0)
 	}
 	return newWaitPlan(now, total)
@@ -172,9 +187,10 @@ func (a *acquisition) run() (*Lock, error) {
 // handleAnswer returns the Lock or the error that ends the acquisition, or neither.
 func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	now := a.client.clock()
+	a.noteContention(answer, now)
 	err := answer.err
 	if err == nil {
-		if l := a.newLock(answer, now); l != nil {
+		if l := a.newLock(answer.grant, answer.sentAt, now, false); l != nil {
 			return l, nil
 		}
 		err = errTooLate
@@ -269,7 +285,7 @@ func (a *acquisition) explain(reason error) error {
 // acquireRequest returns the request of the present key.
 func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	c := a.client
-	options := api.AcquireOptions{TTL: max(c.ttl(), c.Hold).String(), Owner: c.Owner, Wait: wait.String(), Metadata: c.Metadata}
+	options := api.AcquireOptions{TTL: c.initialTTL().String(), Owner: c.Owner, Wait: wait.String(), Metadata: c.Metadata}
 	modes := make([]api.RequestedMode, len(a.wants))
 	for i, w := range a.wants {
 		modes[i] = api.RequestedMode{Mode: w.Mode, Permits: w.Permits, Limit: w.Limit, Resize: w.Resize}
@@ -322,18 +338,21 @@ func (a *acquisition) send(node string, r *Request) {
 }
 
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
-func (a *acquisition) newLock(answer acquireAnswer, now time.Duration) *Lock {
-	l := &Lock{client: a.client, names: a.names, lease: answer.grant.Lease, ttl: a.client.ttl(), workDone: a.workDone}
-	l.setValidity(now, answer.sentAt, answer.grant.Validity)
+func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
+	l := &Lock{
+		client: a.client, names: a.names, lease: grant.Lease, ttl: a.client.ttl(), workDone: a.workDone,
+		isBatched: isBatched,
+	}
+	l.setValidity(now, sentAt, grant.Validity)
 	if l.validUntil <= now {
 		return nil
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, func(w Want) bool { return cmp.Or(w.Mode, ModeExclusive) != ModeExclusive })
 	l.holdUntil, l.hasLongTTL = now+a.client.Hold, a.client.Hold > l.ttl
-	l.tokens = []uint64{answer.grant.Token}
-	if len(a.names) > 1 || len(answer.grant.Grants) > 0 {
+	l.tokens = []uint64{grant.Token}
+	if len(a.names) > 1 || len(grant.Grants) > 0 {
 		l.tokens = make([]uint64, len(a.names))
-		for i, granted := range answer.grant.Grants[:min(len(answer.grant.Grants), len(a.names))] {
+		for i, granted := range grant.Grants[:min(len(grant.Grants), len(a.names))] {
 			l.tokens[i] = granted.Token
 		}
 	}
@@ -373,6 +392,12 @@ func newWaitPlan(now, total time.Duration) waitPlan {
 	}
 	p.requestWait = p.requestWait.Truncate(time.Millisecond)
 	return p
+}
+
+// rest plans what is left of the wait.
+func (p waitPlan) rest(now time.Duration) waitPlan {
+	start := min(now, p.end)
+	return newWaitPlan(start, p.end-start)
 }
 
 // nextRequest returns when to send the next request after one that is sent now, and

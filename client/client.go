@@ -24,6 +24,7 @@
 //   - a request that waits is repeated under the same Idempotency-Key, at another
 //     node, before it ends. So it keeps its place in the queue for any time,
 //     whatever happens to connections, proxies and nodes;
+//   - concurrent calls for single locks share requests, without waiting for a timer;
 //   - each Lock has a lease of its own, which ends when the Lock is released.
 //
 // The package needs nothing but the standard library. Package lockdtest starts a
@@ -98,6 +99,7 @@ type Client struct {
 	generation atomic.Pointer[generation]
 	lastToken  atomic.Pointer[fileToken]
 	renewer    *leaseRenewer
+	batcher    *batcher
 	cleanups   backgroundCalls // requests that outlive the call that began them
 	probes     backgroundCalls // of leader hints
 }
@@ -140,6 +142,7 @@ func New(addrs ...string) *Client {
 	c.namesOnce = sync.OnceValue(func() []*hostName { return findHostNames(c.nodes.named, http.ProxyFromEnvironment) })
 	c.generation.Store(newGeneration())
 	c.renewer = newLeaseRenewer(c)
+	c.batcher = newBatcher(c)
 	return c
 }
 
@@ -161,6 +164,11 @@ func (c *Client) Check() error {
 
 func (c *Client) ttl() time.Duration {
 	return cmp.Or(c.TTL, DefaultTTL)
+}
+
+// initialTTL returns the TTL of a new lease, which has to outlast Hold if the program crashes.
+func (c *Client) initialTTL() time.Duration {
+	return max(c.ttl(), c.Hold)
 }
 
 // Lock takes all locks, or waits for them, first come, first served, until ctx

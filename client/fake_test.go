@@ -39,7 +39,9 @@ var olderNode = &api.Problem{Status: http.StatusBadRequest, Code: "invalid_reque
 // refusal, and an error is a broken connection.
 type fakeCluster struct {
 	answer func(r *fakeRequest) any
-	leader string // is named in each answer
+	// takesBatches passes batches to answer. Otherwise the nodes are older ones, and batches are not recorded.
+	takesBatches bool
+	leader       string // is named in each answer
 	// clusterOf returns the cluster that the responses of a node name. Nil names none.
 	clusterOf func(node string) string
 	// ignoresContext delivers answers also after the client has stopped to wait.
@@ -73,6 +75,9 @@ func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return nil, err
+	}
+	if r.URL.Path == batchPath && !f.takesBatches {
+		return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody}, nil
 	}
 	request := &fakeRequest{Request: r, sentAt: f.elapsed(), node: r.URL.Host, key: r.Header.Get("Idempotency-Key"), body: string(body)}
 	f.mu.Lock()

@@ -109,12 +109,12 @@ func (e hintError) Error() string {
 
 // isFinalAtHint reports whether a configured node would have returned the same error. A 401 or 403,
 // for instance, may only mean that the hint bypasses a proxy that authenticates the client.
-func isFinalAtHint(err error) bool {
+func isFinalAtHint(r *Request, err error) bool {
 	switch codeOf(err) {
 	case api.LockHeld, api.LeaseNotFound, api.NotHolder, api.ModeConflict, api.IdempotencyMismatch:
 		return true
 	}
-	return false
+	return r.Path == batchPath && isUnknownRoute(err)
 }
 
 // noteCluster records the cluster that a configured node has named. Hints that were confirmed for

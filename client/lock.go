@@ -23,6 +23,9 @@ type Lock struct {
 	tokens []uint64
 	// isExclusive tells that none of the locks can have other holders.
 	isExclusive bool
+	// isBatched is set if a batch has granted the lock. Only then is it released in one: others are likely to have
+	// waiters, for whom a request of its own is faster.
+	isBatched bool
 
 	ttl    time.Duration
 	ctx    context.Context
@@ -129,11 +132,7 @@ func (l *Lock) unlock() error {
 	if l.leaseEnded {
 		return l.lostErr
 	}
-	// Later, there is nothing left to release.
-	timeout := min(l.validUntil-now, unlockTimeout)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
-	defer cancel()
-	err := l.client.release(ctx, l.names, l.lease, l.holdUntil-now)
+	err := l.release(now)
 	switch {
 	case l.lostErr != nil:
 		return l.lostErr
@@ -143,6 +142,17 @@ func (l *Lock) unlock() error {
 		return fmt.Errorf("%w: %s: %w", ErrLost, describeNames(l.names), err)
 	}
 	return fmt.Errorf("lockd: release %s: no node has confirmed it, and others may have to wait for up to %v: %w", describeNames(l.names), l.ttl, err)
+}
+
+func (l *Lock) release(now time.Duration) error {
+	timeout := min(l.validUntil-now, unlockTimeout) // later, there is nothing left to release
+	if l.isBatched {
+		held := heldLock{name: l.names[0], lease: l.lease, token: l.tokens[0]}
+		return l.client.releaseInBatch(l.ctx, held, l.holdUntil-now, now, timeout)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
+	defer cancel()
+	return l.client.release(ctx, l.names, l.lease, l.holdUntil-now)
 }
 
 // release releases all locks of a one-shot lease. They stay closed to others for

@@ -171,6 +171,15 @@ func (n *nodeList) noteLeader(now time.Duration, namespace, leader string) {
 	n.leaders[namespace] = leader
 }
 
+// copyLeader gives one key of leaders the leader of another, if that is known.
+func (n *nodeList) copyLeader(from, to string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if leader, known := n.leaders[from]; known {
+		n.leaders[to] = leader
+	}
+}
+
 func (n *nodeList) forgetLeader(namespace string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

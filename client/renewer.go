@@ -27,17 +27,16 @@ const (
 )
 
 // leaseRenewer keeps the locks of a client: it renews them in batches, and ends
-// the context of each one that it cannot keep. Its goroutine runs while there are
-// locks.
+// the context of each one that it cannot keep. It runs on a timer, which stays set while there are
+// locks, so that a lock which is held briefly costs neither a goroutine nor a timer.
 type leaseRenewer struct {
 	client *Client
-	wake   chan struct{} // has a value when run should look at the locks before stepAt
 
-	mu        sync.Mutex
-	held      map[*Lock]struct{}
-	isRunning bool
-	stepAt    time.Duration // when run looks at the locks next
-	lanes     [laneCount]renewalLane
+	mu     sync.Mutex
+	held   map[*Lock]struct{}
+	timer  *time.Timer   // calls step; nil if no step is planned
+	stepAt time.Duration // when step looks at the locks next
+	lanes  [laneCount]renewalLane
 }
 
 // renewalLane renews some of the locks, with its own requests, pauses and node. So the locks of a group without a
@@ -75,7 +74,7 @@ func (l *Lock) dueIn(lane int, now time.Duration) (at time.Duration, isInLane bo
 }
 
 func newLeaseRenewer(c *Client) *leaseRenewer {
-	return &leaseRenewer{client: c, wake: make(chan struct{}, 1), held: make(map[*Lock]struct{})}
+	return &leaseRenewer{client: c, held: make(map[*Lock]struct{})}
 }
 
 // add keeps a lock from now on.
@@ -83,12 +82,13 @@ func (r *leaseRenewer) add(l *Lock) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.held[l] = struct{}{}
-	if !r.isRunning {
-		r.isRunning = true
-		go r.run()
-	}
-	if min(l.renewAt, l.validUntil) < r.stepAt {
-		r.signal()
+	if dueAt := min(l.renewAt, l.validUntil); r.timer == nil || dueAt < r.stepAt {
+		now := r.client.clock()
+		if r.timer == nil {
+			r.stepAt = now + sleepCheckInterval
+		}
+		r.stepAt = min(r.stepAt, dueAt)
+		r.stepAfter(r.stepAt - now)
 	}
 }
 
@@ -99,7 +99,7 @@ func (r *leaseRenewer) remove(l *Lock, now time.Duration) {
 	r.loseIfExpired(l, now)
 	delete(r.held, l)
 	if len(r.held) == 0 {
-		r.signal() // its goroutine ends
+		r.forgetNodes()
 	}
 }
 
@@ -109,11 +109,19 @@ func (r *leaseRenewer) heldLocks() []*Lock {
 	return slices.Collect(maps.Keys(r.held))
 }
 
-// signal has run look at the locks again.
-func (r *leaseRenewer) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
+// stepAfter plans the next step. r.mu is held.
+func (r *leaseRenewer) stepAfter(pause time.Duration) {
+	if r.timer == nil {
+		r.timer = time.AfterFunc(pause, r.step)
+		return
+	}
+	r.timer.Reset(pause)
+}
+
+// forgetNodes has the next locks renewed at the client's current node. r.mu is held.
+func (r *leaseRenewer) forgetNodes() {
+	for i := range r.lanes {
+		r.lanes[i].node = ""
 	}
 }
 
@@ -140,24 +148,11 @@ func (r *leaseRenewer) loseIfExpired(l *Lock, now time.Duration) {
 	r.lose(l, true, reason)
 }
 
-// run renews locks and watches over their ends until none is left.
-func (r *leaseRenewer) run() {
-	for {
-		pause, more := r.step(r.client.clock())
-		if !more {
-			return
-		}
-		select {
-		case <-time.After(pause):
-		case <-r.wake:
-		}
-	}
-}
-
-// step does all that is due, and returns how long there is nothing to do.
-func (r *leaseRenewer) step(now time.Duration) (pause time.Duration, more bool) {
+// step does all that is due, and plans the next step unless no lock is left.
+func (r *leaseRenewer) step() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	now := r.client.clock()
 	r.stepAt = now + sleepCheckInterval
 	for l := range r.held {
 		r.loseIfExpired(l, now)
@@ -169,23 +164,21 @@ func (r *leaseRenewer) step(now time.Duration) (pause time.Duration, more bool) 
 		}
 	}
 	if len(r.held) == 0 {
-		r.isRunning = false
-		for i := range r.lanes {
-			r.lanes[i].node = ""
-		}
-		return 0, false
+		r.timer = nil
+		r.forgetNodes()
+		return
 	}
 	for lane := range r.lanes {
 		r.stepLane(lane, now)
 	}
-	return r.stepAt - now, true
+	r.stepAfter(r.stepAt - now)
 }
 
 // stepLane starts the requests of a lane if they are due, and otherwise lowers stepAt to that time. r.mu is held.
 func (r *leaseRenewer) stepLane(index int, now time.Duration) {
 	lane := &r.lanes[index]
 	if lane.isRenewing {
-		return // the response wakes run
+		return // the response brings the next step
 	}
 	var batch []*Lock
 	renewAt, timeout := r.stepAt, callTimeout
@@ -209,7 +202,8 @@ func (r *leaseRenewer) stepLane(index int, now time.Duration) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		lane.isRenewing = false
-		r.signal()
+		r.stepAt = r.client.clock()
+		r.stepAfter(0)
 	}()
 }
 

@@ -226,7 +226,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		c.closeIdleConnections()
 	}
 	isUnusable := status == 0
-	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(err) {
+	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(r, err) {
 		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
 		err = hintError{err}
 	}

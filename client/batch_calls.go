@@ -1,0 +1,193 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+	"unicode/utf8"
+
+	"lockd/api"
+)
+
+// maxBatchedNameBytes is the length of the longest valid namespace and lock name together.
+const maxBatchedNameBytes = 128 + 512
+
+// isBatchable reports whether a batch can carry the acquisition. A name that is too long could get the whole batch
+// refused, and JSON would turn one that is not UTF-8 into the name of another lock.
+func (a *acquisition) isBatchable() bool {
+	name := a.wants[0].Name
+	return len(a.wants) == 1 && !a.wants[0].Resize && len(name) <= maxBatchedNameBytes+1 && utf8.ValidString(name)
+}
+
+// tryInBatch returns the Lock, or the error that ends the acquisition, or neither if the ordinary route has to decide.
+func (a *acquisition) tryInBatch(now time.Duration) (*Lock, error) {
+	if !a.isBatchable() {
+		return nil, nil
+	}
+	batcher, want := a.client.batcher, a.wants[0]
+	call := batcher.submit(a.callerCtx, now, api.BatchOperation{
+		Op: api.BatchAcquire, LockName: a.names[0], Mode: want.Mode, Permits: want.Permits, Limit: want.Limit,
+	})
+	if call == nil {
+		return nil, nil
+	}
+	isComplete, err := a.awaitCall(call)
+	switch result := &call.result; {
+	case !isComplete:
+		a.releaseLateGrant(call)
+	case call.isGranted():
+		grant := api.Grant{Lease: result.Lease, Token: result.Token}
+		grant.ExpiresInMillis = result.ExpiresInMillis
+		if l := a.newLock(&grant, call.validFrom, call.answeredAt, true); l != nil {
+			return l, nil
+		}
+		// The grant came too late to be relied on, and must not be in the way of the next request.
+		select {
+		case <-a.releaseLateGrant(call):
+		case <-a.callerCtx.Done():
+		case <-a.generation.ctx.Done():
+		}
+	case result.Code == api.LockHeld:
+		batcher.noteContention(a.names[0], call.answeredAt)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := a.generation.err(a.callerCtx); err != nil {
+		return nil, a.explain(err)
+	}
+	a.plan = a.plan.rest(a.client.clock())
+	return nil, nil
+}
+
+// isGranted may be called for an acquire that is complete.
+func (call *batchCall) isGranted() bool { return call.hasResult && call.result.Code == "" }
+
+// awaitCall waits until a call is complete, or the acquisition has to end with an error. It also stops if a node
+// refuses the batch after doubt, because the ordinary route may work there.
+func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
+	c := a.client
+	var timeout <-chan time.Time // the first send has a shorter one
+	for {
+		select {
+		case _, isOpen := <-call.events:
+			if !isOpen {
+				return true, nil
+			}
+			failure, now := c.batcher.failureOf(call), c.clock()
+			if !isRetryable(failure) {
+				return false, nil
+			}
+			a.lastErr, a.lastErrAt = failure, now
+			a.nodeErrs.add(failure)
+			timeout = time.After(a.plan.end - now + noAnswerTimeout)
+		case <-timeout:
+			return false, a.explain(errNoAnswer)
+		case <-a.generation.ctx.Done():
+			return false, a.generation.err(a.callerCtx)
+		case <-a.callerCtx.Done():
+			if now := c.clock(); a.plan.end <= now && a.lastErr == nil {
+				c.batcher.noteSilence(call, now) // the result was due before the deadline
+			}
+			return false, a.explain(a.callerCtx.Err())
+		}
+	}
+}
+
+// releaseLateGrant releases, in the background, what a call is granted that its caller does not use. The channel is
+// closed when that is done or has failed.
+func (a *acquisition) releaseLateGrant(call *batchCall) <-chan struct{} {
+	c, done := a.client, make(chan struct{})
+	if c.batcher.dropIfUnsent(call) {
+		close(done)
+		return done
+	}
+	c.cleanups.Go(func() {
+		defer close(done)
+		deadline, timeout := c.clock()+cleanupTimeout, time.After(cleanupTimeout)
+		for isOpen := true; isOpen; {
+			select {
+			case _, isOpen = <-call.events:
+			case <-timeout:
+				c.batcher.drop(call)
+				return
+			}
+		}
+		if call.isGranted() {
+			now := c.clock()
+			release := heldLock{name: call.operation.LockName, lease: call.result.Lease, token: call.result.Token}
+			// ObserveCall has the failures, and the lease expires by itself.
+			_ = c.releaseInBatch(call.ctx, release, 0, now, deadline-now)
+		}
+	})
+	return done
+}
+
+// noteContention keeps the lock out of batches for as long as ordinary requests find it held.
+func (a *acquisition) noteContention(answer acquireAnswer, now time.Duration) {
+	wasHeld := errors.Is(answer.err, ErrHeld) || answer.err == nil && answer.grant.WaitedMillis > 0
+	if wasHeld && a.isBatchable() {
+		a.client.batcher.noteContention(a.names[0], now)
+	}
+}
+
+// heldLock names one grant.
+type heldLock struct {
+	name  api.LockName
+	lease string
+	token uint64
+}
+
+// errReleaseInDoubt replaces the refusal of a release that an earlier batch may have carried out.
+var errReleaseInDoubt = errors.New("the response to the release was lost")
+
+// releaseInBatch is like release for one lock, but tries a batch first. It uses only the values of ctx.
+func (c *Client) releaseInBatch(ctx context.Context, held heldLock, lockDelay, now, timeout time.Duration) error {
+	operation := api.BatchOperation{Op: api.BatchRelease, LockName: held.name, Lease: held.lease, Token: held.token}
+	if lockDelay > 0 {
+		operation.LockDelay = lockDelay.String()
+	}
+	deadline, isInDoubt := now+timeout, false
+	if call := c.batcher.submit(ctx, now, operation); call != nil {
+		isComplete, err := c.awaitRelease(call, now, deadline)
+		if err != nil || isComplete && call.hasResult && call.result.Code == "" {
+			return err
+		}
+		isInDoubt = !isComplete || call.isInDoubt
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deadline-c.clock())
+	defer cancel()
+	err := c.release(ctx, []api.LockName{held.name}, held.lease, lockDelay)
+	if isInDoubt && errors.Is(err, ErrLost) {
+		return fmt.Errorf("%w, and now %v", errReleaseInDoubt, err)
+	}
+	return err
+}
+
+// awaitRelease is like awaitCall. It drops a call that is not complete.
+func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isComplete bool, err error) {
+	var timeout <-chan time.Time
+	if deadline-now < unlockTimeout { // otherwise the first send ends earlier
+		timeout = time.After(deadline - now)
+	}
+	var failure error
+	for {
+		select {
+		case _, isOpen := <-call.events:
+			if !isOpen {
+				return true, nil
+			}
+			if failure = c.batcher.failureOf(call); !isRetryable(failure) {
+				c.batcher.drop(call)
+				return false, nil
+			}
+			timeout = time.After(deadline - c.clock())
+		case <-timeout:
+			c.batcher.noteSilence(call, c.clock())
+			c.batcher.drop(call)
+			return false, cmp.Or(failure, errSilentNode)
+		}
+	}
+}

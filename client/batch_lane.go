@@ -1,0 +1,262 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"lockd/api"
+)
+
+const (
+	batchPath = "/v1/batch"
+	// laneTimeout is for how long a batch is sent again. Later, the cluster may have forgotten its results (R31).
+	laneTimeout = time.Minute
+)
+
+// lane makes the operations of its batches take effect once. It has one batch in flight, for any group.
+type lane struct {
+	id       string // yields the secrets of leases, so it must not appear in errors
+	sequence uint64
+}
+
+// batch is a request that is sent unchanged until each of its calls is settled.
+type batch struct {
+	queue       *batchQueue
+	lane        *lane
+	calls       []*batchCall
+	ctx         context.Context // is done when no call waits any more
+	cancel      context.CancelFunc
+	firstNode   string
+	firstSentAt time.Duration
+
+	// The fields below are guarded by batcher.mu.
+
+	waiting   int  // calls that are not settled
+	isInDoubt bool // a send may have applied operations without returning their results
+	refusals  int  // of the whole request, which a retry at the same node would not change
+}
+
+// batchResponse is the outcome of one send.
+type batchResponse struct {
+	results    []api.BatchResult // one for each call, unless err is set
+	err        error
+	sentAt     time.Duration
+	answeredAt time.Duration
+	wasResent  bool // by the HTTP client, after a connection broke
+}
+
+// newBatch gives calls a lane and a node. b.mu is held.
+func (b *batcher) newBatch(q *batchQueue, calls []*batchCall) *batch {
+	next := &batch{queue: q, calls: calls, waiting: len(calls), firstSentAt: b.client.clock()}
+	next.firstNode = b.client.nodes.choose(next.firstSentAt, q.leaderKey, nil)
+	if last := len(b.idleLanes) - 1; last >= 0 {
+		next.lane, b.idleLanes = b.idleLanes[last], b.idleLanes[:last]
+	} else {
+		next.lane = &lane{id: rand.Text()}
+	}
+	next.lane.sequence++
+	ctx := context.Background()
+	if len(calls) == 1 {
+		ctx = context.WithoutCancel(calls[0].ctx) // an HTTPClient may trace requests by their contexts
+	}
+	next.ctx, next.cancel = context.WithCancel(ctx)
+	for _, call := range calls {
+		call.batch = next
+	}
+	return next
+}
+
+func (c *Client) newBatchRequest(sent *batch) *Request {
+	body := &api.BatchRequest{
+		Lane: sent.lane.id, Sequence: sent.lane.sequence,
+		TTL: c.initialTTL().String(), Owner: c.Owner, Metadata: c.Metadata,
+		Operations: make([]api.BatchOperation, len(sent.calls)),
+	}
+	for i, call := range sent.calls {
+		body.Operations[i] = call.operation
+	}
+	return &Request{
+		Method: http.MethodPost, Path: batchPath, Body: body, namespace: sent.queue.leaderKey,
+		// An empty key is not sent, but lets net/http retry if an idle connection turns out to be broken.
+		Header: http.Header{"Idempotency-Key": nil},
+	}
+}
+
+// send sends a batch once, or after doubt until each operation has a final result or nobody waits for one.
+func (b *batcher) send(sent *batch) {
+	c := b.client
+	request, node := c.newBatchRequest(sent), sent.firstNode
+	for failures := 1; ; failures++ {
+		response := c.sendBatchTo(sent, node, request)
+		failure := b.handleResponse(sent, node, &response)
+		if failure == nil {
+			return
+		}
+		if !errors.As(failure, new(hintError)) {
+			sleep(sent.ctx, c.pauseAfter(failures, failure))
+		}
+		now := c.clock()
+		if sent.ctx.Err() != nil || now-sent.firstSentAt >= laneTimeout {
+			b.abandon(sent, now)
+			return
+		}
+		if isRetryable(failure) {
+			node = c.nodes.choose(now, "", []string{node})
+		} else {
+			node = c.nodes.after(node)
+		}
+	}
+}
+
+func (c *Client) sendBatchTo(sent *batch, node string, request *Request) batchResponse {
+	timeout := callTimeout
+	if !c.nodes.isNamed(node) {
+		timeout = hintTimeout
+	}
+	var connections atomic.Int32
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
+	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(sent.calls))}
+	sentAt, err := c.sendTo(httptrace.WithClientTrace(sent.ctx, trace), node, request, timeout, &body)
+	if err == nil && !matchesCalls(body.Results, sent.calls) {
+		err = &Error{api.Problem{Status: http.StatusOK, Detail: "the response is not that of the batch"}}
+	}
+	return batchResponse{
+		results: body.Results, err: err, sentAt: sentAt, answeredAt: c.clock(), wasResent: connections.Load() > 1,
+	}
+}
+
+// matchesCalls reports whether each call has a result, and each grant a lease.
+func matchesCalls(results []api.BatchResult, calls []*batchCall) bool {
+	return slices.EqualFunc(results, calls, func(result api.BatchResult, call *batchCall) bool {
+		return call.operation.Op == api.BatchRelease || result.Code != "" || result.Lease != ""
+	})
+}
+
+// leavesDoubt reports whether the send may have applied an operation without returning its result.
+func (r *batchResponse) leavesDoubt() bool {
+	if r.wasResent {
+		return true
+	}
+	if r.err == nil {
+		return slices.ContainsFunc(r.results, func(result api.BatchResult) bool {
+			return !result.IsFinal() && result.Code != api.Unavailable
+		})
+	}
+	err := r.err
+	if atHint, ok := errors.AsType[hintError](err); ok {
+		err = atHint.cause
+	}
+	if e, ok := errors.AsType[*Error](err); ok {
+		// A success that cannot be read may have been damaged on its way.
+		return e.Status/100 == 2 || e.Status/100 == 5 && e.Code != api.Unavailable && isRetryable(e)
+	}
+	return isRetryable(err) && !errors.As(err, new(unsentError))
+}
+
+// handleResponse settles the calls that a response allows to settle. It returns why the batch has to be sent again, or
+// nil if the batch is complete.
+func (b *batcher) handleResponse(sent *batch, node string, response *batchResponse) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now, waitingBefore := response.answeredAt, sent.waiting
+	sent.isInDoubt = sent.isInDoubt || response.leavesDoubt()
+	failure := response.err
+	if failure == nil {
+		if open := b.deliver(sent, response); open != nil {
+			detail := fmt.Sprintf("%s: %s", open.Code, open.Detail)
+			problem := api.Problem{Status: http.StatusServiceUnavailable, Code: open.Code, Detail: detail}
+			failure = &nodeError{node, &Error{problem}}
+			b.client.nodes.noteFailure(now, node, false) // it may be cut off from the leader
+		}
+	} else if !isRetryable(failure) {
+		b.pausedUntil = now + refusedBatchPause
+		sent.refusals++
+	}
+	if failure == nil || !sent.isInDoubt {
+		if failure != nil && sent.waiting == waitingBefore {
+			sent.queue.pausedUntil = now + failedBatchPause
+			sent.queue.flush()
+		}
+		b.idleLanes = append(b.idleLanes, sent.lane)
+		sent.finish(false)
+		return nil
+	}
+	sent.queue.flush()
+	if sent.refusals >= len(b.client.nodes.all()) {
+		sent.finish(true) // no node will reveal the results
+		return nil
+	}
+	sent.reportFailure(failure)
+	return failure
+}
+
+// deliver settles the calls that have final results. It returns one of the other results, or nil. b.mu is held.
+func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.BatchResult) {
+	for i, call := range sent.calls {
+		result := &response.results[i]
+		b.noteGroup(sent.queue, call.operation.Namespace, result.Group)
+		if !result.IsFinal() {
+			open = result
+			continue
+		}
+		if call.isSettled {
+			continue
+		}
+		call.result, call.hasResult = *result, true
+		call.validFrom, call.answeredAt = response.sentAt, response.answeredAt
+		if result.Repeated && result.ExpiresInMillis == 0 {
+			// The node has not reported what is left of the TTL, which cannot have begun before the first send.
+			call.validFrom, call.result.ExpiresInMillis = sent.firstSentAt, b.client.initialTTL().Milliseconds()
+		}
+		call.settle()
+	}
+	return open
+}
+
+// reportFailure notifies the calls that still wait. batcher.mu is held.
+func (sent *batch) reportFailure(failure error) {
+	for _, call := range sent.calls {
+		if call.isSettled {
+			continue
+		}
+		call.failure = failure
+		select {
+		case call.events <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// abandon gives up a batch that is in doubt, and its lane.
+func (b *batcher) abandon(sent *batch, now time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if sent.waiting > 0 {
+		b.pausedUntil = now + refusedBatchPause // a proxy may drop all requests to the route
+	}
+	sent.finish(true)
+}
+
+// finish sends the calls without a result to the ordinary route. batcher.mu is held.
+func (sent *batch) finish(isInDoubt bool) {
+	for _, call := range sent.calls {
+		if !call.isSettled {
+			call.isInDoubt = isInDoubt
+			call.settle()
+		}
+	}
+	sent.queue.inFlight = slices.DeleteFunc(sent.queue.inFlight, func(other *batch) bool { return other == sent })
+}
+
+// isUnknownRoute reports whether an error means that the node, or its cluster, takes no batches.
+func isUnknownRoute(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Code == api.NotBatchable || e.Status == http.StatusNotFound || e.Status == http.StatusMethodNotAllowed)
+}

@@ -1,0 +1,279 @@
+package client
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"lockd/api"
+)
+
+// Concurrent calls share requests to /v1/batch. There is no timer: a call is sent immediately if its group has no batch
+// in flight, and otherwise with all calls that arrive until the response does.
+//
+// A batch is only a shortcut. An operation that it does not carry out takes the ordinary route, which has the waits,
+// the retries and the complete errors. So do all calls for a group whose batches are failing.
+
+const (
+	// maxKnownNamespaces and maxKnownGroups bound what a client remembers about the groups of namespaces.
+	maxKnownNamespaces = 1 << 14
+	maxKnownGroups     = 1 << 12
+	// maxUnknownNamespaces is how many namespaces of unknown groups have queues, and thus lanes, at the same time.
+	maxUnknownNamespaces = 64
+	// maxContendedLocks bounds the locks that a client remembers as contended.
+	maxContendedLocks = 1 << 12
+	// maxBatchNameBytes bounds the names in a batch, so that its body stays small.
+	maxBatchNameBytes = 32 << 10
+
+	// contentionPause is how long a lock is not tried in a batch after a call has found it held.
+	contentionPause = time.Second
+	// failedBatchPause is how long a group gets no batch after one that achieved nothing.
+	failedBatchPause = time.Second
+	// refusedBatchPause is how long a client sends no batch after a node or proxy has refused the route.
+	refusedBatchPause = time.Minute
+	// overdueAfter is the age from which a batch may be at a node that hangs.
+	overdueAfter = 100 * time.Millisecond
+)
+
+// batcher has the queues and lanes of a client. It has goroutines only while batches are in flight.
+type batcher struct {
+	client *Client
+
+	mu          sync.Mutex // also guards the queues, batches and calls
+	byNamespace map[string]*batchQueue
+	byGroup     map[uint64]*batchQueue
+	// unknown has a queue for each namespace whose group no result has named yet, while it has calls. In a shared
+	// queue, they could wait behind a group without a leader.
+	unknown     map[string]*batchQueue
+	idleLanes   []*lane                        // the last one is used next, so that the records of spare ones expire
+	contended   map[api.LockName]time.Duration // until when
+	pausedUntil time.Duration
+}
+
+// batchQueue has the calls for one group.
+type batchQueue struct {
+	leaderKey   string // stands for the group in nodeList.leaders
+	calls       []*batchCall
+	senders     int      // goroutines in batcher.drain
+	inFlight    []*batch // at most one for each sender
+	lastSize    int      // of the batch that was taken last
+	pausedUntil time.Duration
+}
+
+// batchCall is one operation of one caller.
+type batchCall struct {
+	operation api.BatchOperation
+	ctx       context.Context // only for its values
+	// events has a value after a send that has left the outcome in doubt, and is closed when the call is complete.
+	events chan struct{}
+
+	queue     *batchQueue
+	batch     *batch // nil until the call is sent
+	isSettled bool   // it is complete, or nobody waits for it any more
+	failure   error  // of the last send
+
+	// The caller may read these fields once events is closed.
+
+	result     api.BatchResult
+	hasResult  bool          // the result is final
+	isInDoubt  bool          // there is no result, but the operation may have been applied
+	validFrom  time.Duration // for the validity of a grant
+	answeredAt time.Duration
+}
+
+func newBatcher(c *Client) *batcher {
+	return &batcher{
+		client:      c,
+		byNamespace: make(map[string]*batchQueue),
+		byGroup:     make(map[uint64]*batchQueue),
+		unknown:     make(map[string]*batchQueue),
+		contended:   make(map[api.LockName]time.Duration),
+	}
+}
+
+// submit queues an operation. It returns nil if the operation has to take the ordinary route.
+func (b *batcher) submit(ctx context.Context, now time.Duration, operation api.BatchOperation) *batchCall {
+	call := &batchCall{operation: operation, ctx: ctx, events: make(chan struct{}, 1)}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if now < b.pausedUntil || operation.Op == api.BatchAcquire && now < b.contended[operation.LockName] {
+		return nil
+	}
+	q := b.queueOf(operation.Namespace)
+	if q == nil || now < q.pausedUntil || b.isStalled(q, now) {
+		return nil
+	}
+	call.queue = q
+	q.calls = append(q.calls, call)
+	if q.senders < q.wantedSenders() {
+		q.senders++
+		go b.drain(q)
+	}
+	return call
+}
+
+// wantedSenders returns how many batches may be in flight. Two callers are faster if they do not wait for each other,
+// but under load a second batch only halves the size of both.
+func (q *batchQueue) wantedSenders() int {
+	if q.lastSize <= 1 {
+		return 2
+	}
+	return 1
+}
+
+// queueOf returns the queue of a namespace, or nil if there is no room for one. b.mu is held.
+func (b *batcher) queueOf(namespace string) *batchQueue {
+	if q := b.byNamespace[namespace]; q != nil {
+		return q
+	}
+	if b.unknown[namespace] == nil && len(b.unknown) < maxUnknownNamespaces {
+		b.unknown[namespace] = &batchQueue{leaderKey: namespace}
+	}
+	return b.unknown[namespace]
+}
+
+// isStalled reports whether a call would wait behind a batch that is being retried, or that is at a node which other
+// requests have given up on. b.mu is held.
+func (b *batcher) isStalled(q *batchQueue, now time.Duration) bool {
+	return slices.ContainsFunc(q.inFlight, func(sent *batch) bool {
+		isOverdue := now-sent.firstSentAt > overdueAfter
+		return sent.isInDoubt || isOverdue && b.client.nodes.choose(now, q.leaderKey, nil) != sent.firstNode
+	})
+}
+
+// drain sends the calls of a queue, one batch after the other.
+func (b *batcher) drain(q *batchQueue) {
+	for next := b.take(q); next != nil; next = b.take(q) {
+		b.send(next)
+		if len(next.calls) > 1 {
+			runtime.Gosched() // the callers that have just got their results may add their next calls
+		}
+	}
+}
+
+// take returns the next batch of a queue, or nil if the calling sender has to exit.
+func (b *batcher) take(q *batchQueue) *batch {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	q.calls = slices.DeleteFunc(q.calls, func(call *batchCall) bool { return call.isSettled })
+	if len(q.calls) == 0 || q.senders > q.wantedSenders() {
+		q.senders--
+		if q.senders == 0 {
+			delete(b.unknown, q.leaderKey)
+		}
+		return nil
+	}
+	size := 0
+	for nameBytes := 0; size < min(len(q.calls), api.MaxBatchOperations) && nameBytes < maxBatchNameBytes; size++ {
+		name := q.calls[size].operation.LockName
+		nameBytes += len(name.Namespace) + len(name.Lock)
+	}
+	next := b.newBatch(q, slices.Clone(q.calls[:size]))
+	q.calls = slices.Delete(q.calls, 0, size)
+	q.inFlight = append(q.inFlight, next)
+	q.lastSize = size
+	return next
+}
+
+// settle completes a call, unless nobody waits for it. batcher.mu is held.
+func (call *batchCall) settle() {
+	if !call.isSettled {
+		call.stopWaiting()
+		close(call.events)
+	}
+}
+
+// stopWaiting cancels the batch if this call was the last one to wait for it. batcher.mu is held.
+func (call *batchCall) stopWaiting() {
+	call.isSettled = true
+	if sent := call.batch; sent != nil {
+		sent.waiting--
+		if sent.waiting == 0 {
+			sent.cancel()
+		}
+	}
+}
+
+// flush sends the calls that are still queued to the ordinary route. batcher.mu is held.
+func (q *batchQueue) flush() {
+	for _, call := range q.calls {
+		call.settle()
+	}
+	q.calls = nil
+}
+
+// drop gives up a call, whatever becomes of its operation.
+func (b *batcher) drop(call *batchCall) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !call.isSettled {
+		call.stopWaiting()
+	}
+}
+
+// dropIfUnsent gives up a call if no node can have got it, and reports whether it did.
+func (b *batcher) dropIfUnsent(call *batchCall) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if call.batch == nil {
+		call.stopWaiting()
+	}
+	return call.batch == nil
+}
+
+// failureOf returns why the last send of a call has failed, or nil.
+func (b *batcher) failureOf(call *batchCall) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return call.failure
+}
+
+// noteSilence has the next requests avoid the nodes for which a call has waited in vain.
+func (b *batcher) noteSilence(call *batchCall, now time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, sent := range call.queue.inFlight {
+		if !sent.isInDoubt && (call.batch == nil || call.batch == sent) {
+			b.client.nodes.noteFailure(now, sent.firstNode, true)
+		}
+	}
+}
+
+// noteContention keeps the acquires of a lock out of batches for a while. There they would be refused, and join the
+// lock's queue one round trip later.
+func (b *batcher) noteContention(name api.LockName, now time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.contended) >= maxContendedLocks {
+		clear(b.contended)
+	}
+	b.contended[name] = now + contentionPause
+}
+
+// noteGroup records the group that a result has named for a namespace of the queue from. b.mu is held.
+func (b *batcher) noteGroup(from *batchQueue, namespace string, group uint64) {
+	q := b.byGroup[group]
+	if group == 0 || q != nil && b.byNamespace[namespace] == q {
+		return
+	}
+	if q == nil {
+		if len(b.byGroup) >= maxKnownGroups {
+			clear(b.byGroup)
+			clear(b.byNamespace)
+		}
+		q = &batchQueue{leaderKey: "/" + strconv.FormatUint(group, 10)} // no namespace has a slash
+		b.byGroup[group] = q
+		b.client.nodes.copyLeader(from.leaderKey, q.leaderKey)
+	}
+	if len(b.byNamespace) >= maxKnownNamespaces {
+		for arbitrary := range b.byNamespace {
+			delete(b.byNamespace, arbitrary)
+			break
+		}
+	}
+	b.byNamespace[strings.Clone(namespace)] = q
+}
