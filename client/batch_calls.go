@@ -100,7 +100,7 @@ func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
 // closed when that is done or has failed.
 func (a *acquisition) releaseLateGrant(call *batchCall) <-chan struct{} {
 	c, done := a.client, make(chan struct{})
-	if c.batcher.dropIfUnsent(call) {
+	if c.batcher.withdraw(call, c.clock()) {
 		close(done)
 		return done
 	}
@@ -187,6 +187,7 @@ func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isC
 		case <-timeout:
 			c.batcher.noteSilence(call, c.clock())
 			c.batcher.drop(call)
+			c.closeIdleConnections()
 			return false, cmp.Or(failure, errSilentNode)
 		}
 	}

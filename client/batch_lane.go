@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/http/httptrace"
 	"slices"
@@ -28,13 +27,17 @@ type lane struct {
 
 // batch is a request that is sent unchanged until each of its calls is settled.
 type batch struct {
-	queue       *batchQueue
-	lane        *lane
-	calls       []*batchCall
-	ctx         context.Context // is done when no call waits any more
-	cancel      context.CancelFunc
+	queue  *batchQueue
+	lane   *lane
+	calls  []*batchCall
+	ctx    context.Context // is done when no call waits any more
+	cancel context.CancelFunc
+
+	// The first send can be cancelled by itself, if a caller finds that its node hangs.
 	firstNode   string
 	firstSentAt time.Duration
+	firstCtx    context.Context
+	cancelFirst context.CancelFunc
 
 	// The fields below are guarded by batcher.mu.
 
@@ -67,6 +70,7 @@ func (b *batcher) newBatch(q *batchQueue, calls []*batchCall) *batch {
 		ctx = context.WithoutCancel(calls[0].ctx) // an HTTPClient may trace requests by their contexts
 	}
 	next.ctx, next.cancel = context.WithCancel(ctx)
+	next.firstCtx, next.cancelFirst = context.WithCancel(next.ctx)
 	for _, call := range calls {
 		call.batch = next
 	}
@@ -92,9 +96,9 @@ func (c *Client) newBatchRequest(sent *batch) *Request {
 // send sends a batch once, or after doubt until each operation has a final result or nobody waits for one.
 func (b *batcher) send(sent *batch) {
 	c := b.client
-	request, node := c.newBatchRequest(sent), sent.firstNode
+	ctx, node, request := sent.firstCtx, sent.firstNode, c.newBatchRequest(sent)
 	for failures := 1; ; failures++ {
-		response := c.sendBatchTo(sent, node, request)
+		response := c.sendBatchTo(ctx, node, request, sent.calls)
 		failure := b.handleResponse(sent, node, &response)
 		if failure == nil {
 			return
@@ -107,6 +111,7 @@ func (b *batcher) send(sent *batch) {
 			b.abandon(sent, now)
 			return
 		}
+		ctx = sent.ctx
 		if isRetryable(failure) {
 			node = c.nodes.choose(now, "", []string{node})
 		} else {
@@ -115,16 +120,19 @@ func (b *batcher) send(sent *batch) {
 	}
 }
 
-func (c *Client) sendBatchTo(sent *batch, node string, request *Request) batchResponse {
+func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request, calls []*batchCall) batchResponse {
 	timeout := callTimeout
 	if !c.nodes.isNamed(node) {
 		timeout = hintTimeout
 	}
 	var connections atomic.Int32
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
-	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(sent.calls))}
-	sentAt, err := c.sendTo(httptrace.WithClientTrace(sent.ctx, trace), node, request, timeout, &body)
-	if err == nil && !matchesCalls(body.Results, sent.calls) {
+	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(calls))}
+	sentAt, err := c.sendTo(httptrace.WithClientTrace(ctx, trace), node, request, timeout, &body)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		err = &nodeError{node, errSilentNode} // the callers that still wait were not cancelled
+	case err == nil && !matchesCalls(body.Results, calls):
 		err = &Error{api.Problem{Status: http.StatusOK, Detail: "the response is not that of the batch"}}
 	}
 	return batchResponse{
@@ -170,13 +178,18 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	failure := response.err
 	if failure == nil {
 		if open := b.deliver(sent, response); open != nil {
-			detail := fmt.Sprintf("%s: %s", open.Code, open.Detail)
-			problem := api.Problem{Status: http.StatusServiceUnavailable, Code: open.Code, Detail: detail}
+			problem := api.Problem{Status: http.StatusGatewayTimeout, Code: open.Code, Detail: open.Detail}
+			if open.Code == api.Unavailable {
+				problem.Status = http.StatusServiceUnavailable
+			}
 			failure = &nodeError{node, &Error{problem}}
 			b.client.nodes.noteFailure(now, node, false) // it may be cut off from the leader
 		}
 	} else if !isRetryable(failure) {
 		b.pausedUntil = now + refusedBatchPause
+		if codeOf(failure) == api.NotBatchable {
+			b.pausedUntil = now + upgradePause
+		}
 		sent.refusals++
 	}
 	if failure == nil || !sent.isInDoubt {
@@ -211,7 +224,7 @@ func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.Batch
 		}
 		call.result, call.hasResult = *result, true
 		call.validFrom, call.answeredAt = response.sentAt, response.answeredAt
-		if result.Repeated && result.ExpiresInMillis == 0 {
+		if result.Lease != "" && result.ExpiresInMillis == 0 {
 			// The node has not reported what is left of the TTL, which cannot have begun before the first send.
 			call.validFrom, call.result.ExpiresInMillis = sent.firstSentAt, b.client.initialTTL().Milliseconds()
 		}
@@ -255,8 +268,11 @@ func (sent *batch) finish(isInDoubt bool) {
 	sent.queue.inFlight = slices.DeleteFunc(sent.queue.inFlight, func(other *batch) bool { return other == sent })
 }
 
-// isUnknownRoute reports whether an error means that the node, or its cluster, takes no batches.
-func isUnknownRoute(err error) bool {
+// lacksBatches reports whether the error of a request means that the node, or its cluster, takes no batches.
+func lacksBatches(r *Request, err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && (e.Code == api.NotBatchable || e.Status == http.StatusNotFound || e.Status == http.StatusMethodNotAllowed)
+	if !ok || r.Path != batchPath {
+		return false
+	}
+	return (e.Code == api.NotBatchable || e.Status == http.StatusNotFound || e.Status == http.StatusMethodNotAllowed)
 }

@@ -35,6 +35,8 @@ const (
 	failedBatchPause = time.Second
 	// refusedBatchPause is how long a client sends no batch after a node or proxy has refused the route.
 	refusedBatchPause = time.Minute
+	// upgradePause takes its place if the cluster only waits for the upgrade of its last nodes.
+	upgradePause = 5 * time.Second
 	// overdueAfter is the age from which a batch may be at a node that hangs.
 	overdueAfter = 100 * time.Millisecond
 )
@@ -140,10 +142,11 @@ func (b *batcher) queueOf(namespace string) *batchQueue {
 // requests have given up on. b.mu is held.
 func (b *batcher) isStalled(q *batchQueue, now time.Duration) bool {
 	return slices.ContainsFunc(q.inFlight, func(sent *batch) bool {
-		isOverdue := now-sent.firstSentAt > overdueAfter
-		return sent.isInDoubt || isOverdue && b.client.nodes.choose(now, q.leaderKey, nil) != sent.firstNode
+		return sent.isInDoubt || sent.isOverdue(now) && b.client.nodes.choose(now, q.leaderKey, nil) != sent.firstNode
 	})
 }
+
+func (sent *batch) isOverdue(now time.Duration) bool { return now-sent.firstSentAt > overdueAfter }
 
 // drain sends the calls of a queue, one batch after the other.
 func (b *batcher) drain(q *batchQueue) {
@@ -215,14 +218,20 @@ func (b *batcher) drop(call *batchCall) {
 	}
 }
 
-// dropIfUnsent gives up a call if no node can have got it, and reports whether it did.
-func (b *batcher) dropIfUnsent(call *batchCall) bool {
+// withdraw gives up a call if no node can have got it, and reports whether it did. Otherwise only its result can show
+// whether there is a grant to release, so an overdue batch that nobody else waits for moves to the next node.
+func (b *batcher) withdraw(call *batchCall, now time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if call.batch == nil {
+	sent := call.batch
+	if sent == nil {
 		call.stopWaiting()
+		return true
 	}
-	return call.batch == nil
+	if !call.isSettled && sent.waiting == 1 && sent.isOverdue(now) {
+		sent.cancelFirst()
+	}
+	return false
 }
 
 // failureOf returns why the last send of a call has failed, or nil.
@@ -237,8 +246,12 @@ func (b *batcher) noteSilence(call *batchCall, now time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, sent := range call.queue.inFlight {
-		if !sent.isInDoubt && (call.batch == nil || call.batch == sent) {
-			b.client.nodes.noteFailure(now, sent.firstNode, true)
+		if sent.isInDoubt || call.batch != nil && call.batch != sent {
+			continue
+		}
+		b.client.nodes.noteFailure(now, sent.firstNode, true)
+		if sent.isOverdue(now) {
+			sent.cancelFirst()
 		}
 	}
 }

@@ -84,7 +84,8 @@ type Client struct {
 	// treats each address of a DNS name as a node.
 	HTTPClient *http.Client
 	// ObserveCall is called after each request to a node, from many goroutines at
-	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported.
+	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported, nor
+	// are batches at nodes that take none.
 	ObserveCall func(Call)
 	// ObserveTokenExpiry is called, in the same way, after each answer that tells when the access
 	// token ends. Nodes tell that in its last 14 days.

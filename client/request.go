@@ -230,7 +230,7 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
 		err = hintError{err}
 	}
-	if c.ObserveCall != nil {
+	if c.ObserveCall != nil && !lacksBatches(r, err) {
 		base, _ := cutIP(node)
 		c.ObserveCall(Call{
 			Method: cmp.Or(r.Method, http.MethodGet), Path: r.publicPath(), Addr: base,
