@@ -52,6 +52,10 @@ func RemainingCommand(cmd *leasepb.Command, part *leasepb.Result) *leasepb.Comma
 // need several entries.
 func (s *State) SetRecordBudget(records int) { s.recordBudget = cmp.Or(records, defaultRecordBudget) }
 
+// SetLaneBudget sets how many bytes the records of lanes may take; 0 means the default. All replicas of a group must
+// have the same value, so only tests set another one.
+func (s *State) SetLaneBudget(bytes int64) { s.laneBudget = cmp.Or(bytes, defaultLaneBudget) }
+
 func (s *State) countTouchedRecords(records int) { s.scratch.touchedRecords += records }
 
 // isBudgetExhausted reports whether the entry must leave its remaining work to later

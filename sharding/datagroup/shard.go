@@ -25,6 +25,8 @@ type Config struct {
 	ElectionTimeout time.Duration
 	// EntryBudget is passed to lease.State.SetRecordBudget.
 	EntryBudget int
+	// LaneBudget is passed to lease.State.SetLaneBudget.
+	LaneBudget int64
 	// TransactionPhase, if set, is called by any goroutine with the duration of each
 	// phase of a transaction.
 	TransactionPhase func(phase string, took time.Duration)
@@ -62,6 +64,7 @@ func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *Pr
 	s := &Shard{id: id, initialRanges: ranges, config: c, requests: r, State: lease.New(), EventFeed: newEventFeed()}
 	s.checkedCommands = make(map[*byte]*leasepb.Command)
 	s.State.SetRecordBudget(c.EntryBudget)
+	s.State.SetLaneBudget(c.LaneBudget)
 	s.Metrics.LatestStats.Store(&lease.Stats{})
 	return s
 }
@@ -261,6 +264,7 @@ func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 		return nil, err
 	}
 	state.SetRecordBudget(s.config.EntryBudget)
+	state.SetLaneBudget(s.config.LaneBudget)
 	return func() {
 		s.State = state
 		s.Metrics.statsOutdated = true

@@ -193,3 +193,11 @@ func (s *Sim) checkWaitTime(n *simulatedNode, cmd *leasepb.Command, began, wait 
 	s.reportViolation("R13: node %d answers %s to a request of lease %s with a wait of %s after only %s",
 		n.id, o.kind, id, wait, s.now-began)
 }
+
+// checkAnswerTime reports a late response of a node that no fault has slowed down.
+func (s *Sim) checkAnswerTime(n *simulatedNode, by string, began, wait time.Duration) {
+	isSlowed := n.load.slowUntil >= began || n.load.isStarved || n.load.isBusy
+	if !isSlowed && s.now-began > time.Duration(float64(wait+maxAnswerTime)*maxClockRate) {
+		s.reportViolation("node %d answers %s %s after the request, which had a wait of %s", n.id, by, s.now-began, wait)
+	}
+}

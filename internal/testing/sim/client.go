@@ -28,6 +28,7 @@ type simulatedClient struct {
 	suspendCoroutine func(struct{}) bool
 	certainAnswers   int // since the faults ended
 	hasEnded         bool
+	lane             clientLane
 }
 
 // requestOutcome is the answer to a request, as the client sees it.
@@ -38,6 +39,8 @@ type requestOutcome struct {
 	locks    []*leasepb.LockView // that were read, or that caused a refusal
 	names    []string            // one page of namespaces
 	nextPage string
+
+	batchResults []lease.BatchResult
 }
 
 var lostAnswer = requestOutcome{kind: history.OutcomeUnknown}
@@ -190,8 +193,8 @@ func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave 
 			o := toRequestOutcome(r, err)
 			n.traceEvent("answer", uint64(e.Group()), 0, func() string { return fmt.Sprintf("%s %s %v", by, o.kind, err) })
 			c.sim.checkAnswer(n, cmd, by, &o)
-			if limit := wait + maxAnswerTime; !left && n.load.slowUntil < began && !n.load.isStarved && !n.load.isBusy && c.sim.now-began > time.Duration(float64(limit)*maxClockRate) {
-				c.sim.reportViolation("node %d answers %s %s after the request, which had a wait of %s", n.id, by, c.sim.now-began, wait)
+			if !left {
+				c.sim.checkAnswerTime(n, by, began, wait)
 			}
 			if o.kind == history.OutcomeGranted {
 				c.sim.reference.notePromise(lease.IDFromBytes(r.Lease), began, history.ReliableDuration(r.WaitedMs, r.ExpiresInMs))
@@ -254,7 +257,6 @@ func toRequestOutcome(r *leasepb.Result, err error) requestOutcome {
 		}
 	case errors.As(err, &held):
 		o.kind, o.locks = history.OutcomeRefused, held.BlockingLocks
-		isBlocked := func(l *leasepb.LockView) bool { return l.InLockDelay || l.Reserved || l.QueueLength > 0 }
 		if len(o.locks) == 0 || slices.ContainsFunc(o.locks, isBlocked) {
 			o.kind = history.OutcomeBlocked // without a list of locks, all reasons are possible
 		}

@@ -17,7 +17,7 @@ var namespaces = []string{"jobs", "deploy", "storage"}
 // them.
 const pacedLockName = "paced"
 
-// runScript is the usual script: the work of a user, and some requests that only the reference
+// runScript is the usual script: the work of a user, batches, and some requests that only the reference
 // model can check. It ends when clientsEnding is set.
 func (c *simulatedClient) runScript() {
 	for !c.sim.clientsEnding {
@@ -26,6 +26,10 @@ func (c *simulatedClient) runScript() {
 			c.usePacedLock()
 		case x < 0.09:
 			c.listAndCheckNamespaces()
+		case x < 0.21:
+			c.useLane()
+		case x < 0.25:
+			c.releaseAndReacquire()
 		default:
 			c.user.Step()
 		}
@@ -36,7 +40,7 @@ func (c *simulatedClient) runScript() {
 // a part of the lock taken.
 func (c *simulatedClient) usePacedLock() {
 	s := c.sim
-	want := &leasepb.LockRequest{Namespace: namespaces[s.rng.IntN(len(namespaces))], Lock: pacedLockName, Permits: 1}
+	want := &leasepb.LockRequest{Namespace: s.randomNamespace(), Lock: pacedLockName, Permits: 1}
 	switch s.rng.IntN(4) {
 	case 0:
 		want.Mode = leasepb.Mode_MODE_SHARED

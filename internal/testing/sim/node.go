@@ -172,7 +172,9 @@ func (n *simulatedNode) enterCluster() error {
 			Self: n.id, Boot: n.bootID, Now: n.localClock, AfterFunc: n.afterFunc, RandomSource: n.sim.randomSource,
 			WallClock: func() time.Time { return time.Unix(1_800_000_000, 0).Add(n.sim.now + n.clock.wallClockOffset) },
 		},
-		DataGroups: datagroup.Config{ElectionTimeout: n.sim.electionTimeout(), EntryBudget: n.sim.recordBudget()},
+		DataGroups: datagroup.Config{
+			ElectionTimeout: n.sim.electionTimeout(), EntryBudget: n.sim.recordBudget(), LaneBudget: n.sim.laneBudget(),
+		},
 		SystemGroup: systemgroup.Config{
 			InitialMembers: members, GroupCount: n.sim.cfg.GroupCount, ReplicationFactor: n.sim.cfg.ReplicationFactor,
 			ReplaceAfter: 10 * time.Second, BalanceAfter: 3 * time.Second,
@@ -627,3 +629,6 @@ func (g *replicaShell) receiveMessage(m raftpb.Message) {
 // recordBudget bounds the records that one entry may touch. In two of three runs it is so
 // small that entries have to be split.
 func (s *Sim) recordBudget() int { return []int{0, 2, 12}[s.cfg.Seed%3] }
+
+// laneBudget bounds the records of lanes. In one of four runs it has room for about ten, so that the table fills.
+func (s *Sim) laneBudget() int64 { return []int64{0, 0, 0, 4 << 10}[s.cfg.Seed%4] }

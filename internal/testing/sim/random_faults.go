@@ -375,7 +375,7 @@ func (s *Sim) drainClients() {
 	}
 }
 
-// awaitKeysForgotten waits until a group has removed all idempotency keys. A new leader
+// awaitKeysForgotten waits until a group has removed all idempotency keys and lanes. A new leader
 // starts their timers in full.
 func (s *Sim) awaitKeysForgotten(id consensus.GroupID) {
 	r, since := s.reference.groupRecords[id], s.now // clients create no keys any more
@@ -383,11 +383,17 @@ func (s *Sim) awaitKeysForgotten(id consensus.GroupID) {
 	for c := range r.fullState.Timers {
 		retention = max(retention, c.Duration)
 	}
-	keys := func() int { return r.fullState.Stats().IdempotencyKeys }
+	keys := func() int {
+		if s.reference.topology.Group(id) == nil {
+			return 0 // checkRemovedGroup has checked it
+		}
+		st := r.fullState.Stats()
+		return st.IdempotencyKeys + st.Lanes
+	}
 	for keys() > 0 && s.violation == nil {
 		end := max(since, r.lastLeaderAt) + retention + 5*time.Second + turnsPerTimerEnd*s.cfg.turnDuration
 		if end <= s.now {
-			s.reportViolation("R8: group %d still stores %d idempotency keys", id, keys())
+			s.reportViolation("R8, R31: group %d still stores %d idempotency keys and lanes", id, keys())
 		}
 		s.runEventsUntil(end, func() bool { return keys() == 0 })
 	}

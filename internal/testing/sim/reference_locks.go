@@ -190,6 +190,8 @@ func (w *referenceModel) lockDelayAfter(e *lease.Event) time.Duration {
 		return of.lockDelay
 	case of.endedByForce:
 		return of.forcedDelay
+	case w.appliedCommand.GetBatch() != nil:
+		return w.releaseDelays[grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}]
 	}
 	return time.Duration(w.appliedCommand.GetRelease().GetLockDelayMs()+w.appliedCommand.GetForceRelease().GetLockDelayMs()) * time.Millisecond
 }

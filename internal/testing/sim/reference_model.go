@@ -38,6 +38,7 @@ type referenceModel struct {
 	// stuckIntents are unresolved intents that checkIntentsResolved has found, and that
 	// are still there.
 	stuckIntents map[string]bool
+	batchReference
 
 	// topology is that of the newest entry of the system group.
 	topology      *routing.Topology
@@ -85,7 +86,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		sim: s, groupRecords: make(map[consensus.GroupID]*groupRecord),
 		leaseLifetimes: make(map[lease.ID]*leaseLifetime), runningTimers: make(map[lease.TimerID]runningTimer), lockHistories: make(map[lockName]*lockHistory),
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
-		ignoredKeys: make(map[string]bool),
+		ignoredKeys: make(map[string]bool), batchReference: newBatchReference(),
 	}
 }
 
@@ -95,6 +96,7 @@ func (w *referenceModel) groupRecord(id consensus.GroupID) *groupRecord {
 		r = &groupRecord{id: id, fullState: lease.New(), stepsByIndex: make(map[uint64]protocolStep), leadersByTerm: make(map[uint64]consensus.NodeID)}
 		r.raftSafety = newRaftSafety()
 		r.fullState.SetRecordBudget(w.sim.recordBudget())
+		r.fullState.SetLaneBudget(w.sim.laneBudget())
 		w.groupRecords[id] = r
 	}
 	return r
@@ -315,7 +317,9 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		}
 	}
 	wasFrozen := move != nil && r.fullState.FrozenRange(move.Number) != nil
+	blocked := blockedLocks(r.fullState, cmd.GetBatch())
 	o := r.fullState.Apply(e.Index, e.Term, cmd)
+	w.checkBatchEntry(r, cmd.GetBatch(), &o, blocked)
 	w.checkMoveStep(r, wasFrozen, cmd, &o)
 	w.followTransactions(pending, cmd, &o)
 	w.checkSingleLocks(r, cmd, &o)
@@ -481,14 +485,14 @@ func (w *referenceModel) expectWithinSecond(effect string, k grantKey, done func
 }
 
 // checkGroupsEmpty returns an error if a data group still stores more than idempotency
-// keys.
+// keys and the records of lanes.
 func (w *referenceModel) checkGroupsEmpty() error {
 	for id := range w.groupRecords {
 		if id == routing.SystemGroup || w.topology.Group(id) == nil { // checkRemovedGroup has checked a removed one
 			continue
 		}
 		st := w.groupRecords[id].fullState.Stats()
-		st.IdempotencyKeys, st.Bytes = 0, 0
+		st.IdempotencyKeys, st.Bytes, st.Lanes, st.LaneBytes = 0, 0, 0, 0
 		if st != (lease.Stats{}) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
 		}

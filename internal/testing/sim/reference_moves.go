@@ -133,13 +133,13 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 }
 
 // checkRemovedGroup reports state that is left in a group when it is removed. The staged copy of a
-// cancelled move may go with its group.
+// cancelled move may go with its group, and so may the records of lanes, which every move has copied.
 func (w *referenceModel) checkRemovedGroup(r *groupRecord) {
 	if len(r.fullState.ActiveRanges()) > 0 {
 		w.sim.reportViolation("group %d is removed while it owns hashes", r.id)
 	}
 	st := r.fullState.Stats()
-	if st.OpenMoves = 0; st != (lease.Stats{}) {
+	if st.OpenMoves, st.Lanes, st.LaneBytes = 0, 0, 0; st != (lease.Stats{}) {
 		w.sim.reportViolation("group %d is removed while it still stores %+v", r.id, st)
 	}
 	for m := range r.fullState.OpenMoves {
@@ -242,6 +242,7 @@ func (w *referenceModel) checkMoveStep(r *groupRecord, frozen bool, cmd *leasepb
 		s.eventCounts["moved: queue entries"] += st.Waiters
 		s.eventCounts["moved: lock-delays"] += st.LockDelays
 		s.eventCounts["moved: idempotency keys"] += st.IdempotencyKeys
+		s.eventCounts["moved: lanes"] += st.Lanes
 		s.eventCounts["moved: transactions"] += st.Transactions
 		s.eventCounts["moved: intents"] += st.Intents
 	case thawed:

@@ -38,13 +38,17 @@ func (tm runningTimer) timeLeft() time.Duration { return cmp.Or(tm.remaining, tm
 
 // trackTimer records the start or the end of a timer.
 func (w *referenceModel) trackTimer(r *groupRecord, c *lease.TimerChange) {
+	id := c.ID
+	if id.Kind == lease.TimerLane {
+		id.HomeHash = uint64(r.id) // each group has a record of its own
+	}
 	if !c.Stop {
-		w.runningTimers[c.ID] = runningTimer{group: r, startedAt: w.sim.now, duration: c.Duration, remaining: c.Remaining}
+		w.runningTimers[id] = runningTimer{group: r, startedAt: w.sim.now, duration: c.Duration, remaining: c.Remaining}
 		return
 	}
-	if tm, ok := w.runningTimers[c.ID]; ok {
-		w.checkTimer(c.ID, tm)
-		delete(w.runningTimers, c.ID)
+	if tm, ok := w.runningTimers[id]; ok {
+		w.checkTimer(id, tm)
+		delete(w.runningTimers, id)
 	}
 }
 

@@ -58,6 +58,10 @@ var exercised = []string{
 	"removed nodes restarted", "removed nodes refused by a peer", "faults at steps of replicas",
 	"detected disk rollbacks", "durable logs checked", "faults at new leaders",
 	"lists while namespaces moved", "guarded writes", "stale reads refused", "states compared", "reads in histories", "lost grants in histories",
+	"batches", "batches without a lane", "batches for several groups", "copies of batches", "lanes abandoned",
+	"replays", "replays of ended grants", "replays that overrule a node", "replays after a move", "moved: lanes",
+	"stale copies", "stale copies after a move", "batched operations at the wrong group",
+	"batched operations without room", "parts of batches that a move has divided again", "batched grants in histories",
 }
 
 // TestSeeds simulates many seeds. No run may break a promise, and all runs together must
@@ -142,6 +146,7 @@ func simulate(t *testing.T, cfg Config) (*Report, error) {
 	r.EventCounts["operations"] += len(r.History)
 	r.EventCounts["reads in histories"] += covered["reads"]
 	r.EventCounts["lost grants in histories"] += covered["lost grants"]
+	r.EventCounts["batched grants in histories"] += covered["batched grants"]
 	return r, nil
 }
 

@@ -97,7 +97,7 @@ func (u *User) Step() {
 	case n < 97:
 		u.Look(namespace)
 	default:
-		op := u.drawLock(namespace)
+		op := u.DrawLock(namespace)
 		u.sendOne(history.Operation{Kind: history.KindForceRelease, Namespace: namespace, Lock: op.Lock}, Lease{})
 	}
 	u.pause()
@@ -202,14 +202,14 @@ func (u *User) useOneShotLease(namespace string) {
 	if u.Chance(0.4) {
 		stop = u.KeepAlive(l)
 	}
-	u.work(held)
+	u.Work(held)
 	stop()
 	switch {
 	case u.Chance(0.1): // the user forgets the release
 		return
 	case u.Chance(0.1): // the user was paused for longer than the TTL
 		u.Sleep(l.TTL + u.Between(0, time.Second))
-		u.work(held)
+		u.Work(held)
 	}
 	u.Release(l, held)
 }
@@ -234,7 +234,7 @@ func (u *User) useOwnLease(home string) {
 		if held == nil {
 			continue
 		}
-		u.work(held)
+		u.Work(held)
 		if u.Chance(0.5) {
 			u.Release(l, held)
 		}
@@ -394,8 +394,8 @@ func (u *User) Release(l Lease, held []history.Operation) {
 	}
 }
 
-// work updates the stores that the exclusive locks protect.
-func (u *User) work(held []history.Operation) {
+// Work updates the stores that the exclusive locks protect.
+func (u *User) Work(held []history.Operation) {
 	for _, h := range held {
 		if h.Requested.Mode != history.ModeExclusive {
 			continue
@@ -411,7 +411,7 @@ func (u *User) work(held []history.Operation) {
 
 // Look reads a lock or lists a namespace.
 func (u *User) Look(namespace string) {
-	op := history.Operation{Kind: history.KindRead, Namespace: namespace, Lock: u.drawLock(namespace).Lock}
+	op := history.Operation{Kind: history.KindRead, Namespace: namespace, Lock: u.DrawLock(namespace).Lock}
 	switch u.IntN(6) {
 	case 0:
 		op.IsStale = true

@@ -59,8 +59,8 @@ func LockNames() []string {
 	return names
 }
 
-// drawLock returns an operation with a random lock of a namespace, and a mode for it.
-func (u *User) drawLock(namespace string) history.Operation {
+// DrawLock returns an operation with a random lock of a namespace, and a mode for it.
+func (u *User) DrawLock(namespace string) history.Operation {
 	l := commonLocks[u.IntN(len(commonLocks))]
 	op := history.Operation{Namespace: namespace, Lock: l.name, Requested: history.RequestedMode{Mode: l.modes[u.IntN(len(l.modes))]}}
 	if op.Requested.Mode == history.ModePermit {
@@ -74,12 +74,12 @@ func (u *User) drawLocks(namespace string) []history.Operation {
 	if u.Chance(0.15) {
 		return []history.Operation{ExclusiveLock(namespace, TryLock)}
 	}
-	locks := []history.Operation{u.drawLock(namespace)}
+	locks := []history.Operation{u.DrawLock(namespace)}
 	switch {
 	case u.Chance(0.2):
 		for _, other := range u.Namespaces {
 			if other != namespace && u.Chance(0.7) {
-				locks = append(locks, u.drawLock(other))
+				locks = append(locks, u.DrawLock(other))
 			}
 		}
 	case u.Chance(0.15):
