@@ -72,12 +72,16 @@ func TestReferenceModelReportsWrongBatches(t *testing.T) {
 	granted := []lease.Event{{
 		Type: leasepb.EventType_EVENT_ACQUIRED, Namespace: "jobs", Lock: "one", Lease: id, Owner: "a", Token: 7,
 	}}
+	update := lease.Event{Type: leasepb.EventType_EVENT_UPDATED, Lease: lease.ID{2}, Owner: "waiter"}
+	served := []lease.Event{update, {Type: leasepb.EventType_EVENT_ACQUIRED, Lease: update.Lease, Owner: "waiter"}}
 	for name, c := range map[string]struct {
 		outcome   *leasepb.BatchOutcome
 		events    []lease.Event
 		violation string
 	}{
 		"a replay":                {replay, nil, ""},
+		"a waiter's grant":        {replay, served, ""},
+		"an update by itself":     {replay, []lease.Event{update}, "has the effects"},
 		"a second decision":       {&leasepb.BatchOutcome{Lease: id[:], Token: 7}, granted, "after {"},
 		"another outcome":         {&leasepb.BatchOutcome{Lease: id[:], Token: 7, Repeated: true}, nil, "is replayed as"},
 		"a replay with an effect": {replay, granted, "has the effects"},

@@ -194,12 +194,19 @@ type batchEffect struct {
 }
 
 // checkBatchEffects requires that the operations that have succeeded in an entry, and no others, have their events, in
-// order. A release can also cause grants to waiters, which have other owners.
+// order. A release can also cause grants to waiters, which have other owners. Such a grant updates the locks of its
+// request that the lease holds already (R28).
 func (w *referenceModel) checkBatchEffects(b *leasepb.Batch, want []batchEffect, events []lease.Event) {
 	var got []batchEffect
+	servedWaiters := make(map[lease.ID]bool)
 	for _, e := range events {
-		isOwnGrant := e.Type == leasepb.EventType_EVENT_ACQUIRED && e.Owner == b.NewLease.GetOwner()
-		if isOwnGrant || e.Type != leasepb.EventType_EVENT_ACQUIRED {
+		if e.Type == leasepb.EventType_EVENT_ACQUIRED && e.Owner != b.NewLease.GetOwner() {
+			servedWaiters[e.Lease] = true
+		}
+	}
+	for _, e := range events {
+		isPartOfGrant := e.Type == leasepb.EventType_EVENT_ACQUIRED || e.Type == leasepb.EventType_EVENT_UPDATED
+		if !isPartOfGrant || !servedWaiters[e.Lease] {
 			got = append(got, batchEffect{e.Type, grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}})
 		}
 	}
