@@ -50,7 +50,7 @@ type BatchResults struct {
 
 // BatchResult is the result of one operation.
 type BatchResult struct {
-	// Group is the data group of the namespace, or 0 if the operation is malformed.
+	// Group is the data group of the namespace, or 0 if the node has sent the operation to no group.
 	Group uint64 `json:"group,omitzero"`
 
 	Code   ProblemCode `json:"code,omitzero"` // "" if the operation has succeeded

@@ -557,6 +557,42 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/batch:
+    post:
+      tags: [locks]
+      operationId: batch
+      x-lockd-needs: name
+      summary: Acquire and release many locks independently.
+      description: |
+        Each operation succeeds or fails alone, and none waits. Those of one namespace are applied in order. An acquire
+        creates a one-shot lease, needs the rule `lock`, and counts as one request of the caller's rate.
+
+        With `lane` and `sequence`, or with an Idempotency-Key, each operation takes effect once. Send the batch
+        unchanged until every result is final: a success, or any `code` but `unavailable`, `outcome_unknown`, `internal`
+        and `stale_sequence`. Unlike on other routes, refusals are replayed too, and a mismatch is the `code` of a
+        result. An error for the whole request means that this request did nothing, unless it is `internal`. It says
+        nothing about earlier ones.
+
+        Without a lane or key, grants that could not be delivered are released.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/BatchRequest"}}}}
+      responses:
+        "200":
+          description: One result for each operation, in order. The leader is named only if they are all in one group.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/BatchResults"}}}
+        "400": {$ref: "#/components/responses/InvalidRequest"}
+        "401": {$ref: "#/components/responses/Unauthenticated"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "409":
+          description: "`not_batchable`: not all nodes are upgraded yet. Use the routes for a single lock."
+          content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
+        "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
   /v1/cluster:
     get:
       tags: [cluster]
@@ -1460,7 +1496,7 @@ components:
       description: "`not_holder`: the lock is not held, or not under that token."
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     TooLarge:
-      description: "`too_large`: the body, the metadata or the list of locks is over its limit."
+      description: "`too_large`: the body, the metadata or the list of locks or operations is over its limit."
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     WrongCluster:
       description: "`wrong_cluster`: the request's `Lockd-Cluster` header names another cluster. Nothing was done."
@@ -1864,6 +1900,55 @@ components:
                 properties:
                   lease_id: {type: string, description: Empty if the text had no lease's id.}
                   code: {type: string, enum: [lease_not_found, unavailable, outcome_unknown, internal]}
+
+    BatchRequest:
+      type: object
+      required: [operations]
+      properties:
+        lane:
+          type: string
+          pattern: "^[ -~]{16,128}$"
+          description: A random secret that names a series of batches, of which one is in flight. Not with an Idempotency-Key.
+        sequence:
+          type: integer
+          format: int64
+          minimum: 1
+          maximum: 9007199254740991
+          description: Needed with `lane`, and greater for each new batch of the lane.
+        ttl: {$ref: "#/components/schemas/Duration", description: "For the lease of each acquire: 1s to 24h, by default 30s."}
+        owner: {$ref: "#/components/schemas/Owner"}
+        metadata: {$ref: "#/components/schemas/Metadata"}
+        operations: {type: array, minItems: 1, maxItems: 256, items: {$ref: "#/components/schemas/BatchOperation"}}
+    BatchOperation:
+      type: object
+      description: An acquire may have `mode`, `permits` and `limit`. A release needs `lease`, and may have `token` and `lock_delay`.
+      required: [op, namespace, lock]
+      properties:
+        op: {type: string, enum: [acquire, release]}
+        namespace: {$ref: "#/components/schemas/NamespaceName"}
+        lock: {$ref: "#/components/schemas/LockName"}
+        mode: {$ref: "#/components/schemas/Mode"}
+        permits: {type: integer, format: int64, minimum: 1, maximum: 1000000}
+        limit: {type: integer, format: int64, minimum: 1, maximum: 1000000}
+        lease: {$ref: "#/components/schemas/LeaseSecret"}
+        token: {$ref: "#/components/schemas/Token"}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay"}
+    BatchResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: "#/components/schemas/BatchResult"}}
+    BatchResult:
+      type: object
+      description: A failure has `code` and `detail`. A grant has `lease` and `token`, and a release the released `token`.
+      properties:
+        group: {type: integer, format: int64, minimum: 1, description: The namespace's group. Absent if the operation was sent to none.}
+        code: {type: string, description: As in a Problem.}
+        detail: {type: string, description: "For people. With `invalid_request`, it begins with the wrong member."}
+        lease: {$ref: "#/components/schemas/LeaseSecret"}
+        token: {$ref: "#/components/schemas/Token"}
+        expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
+        repeated: {type: boolean, const: true, description: An earlier request with this batch made the grant. Absent otherwise.}
 
     MultilockRequest:
       type: object
@@ -2280,11 +2365,13 @@ components:
             - lock_held
             - method_not_allowed
             - mode_conflict
+            - not_batchable
             - not_cancellable
             - not_found
             - not_holder
             - outcome_unknown
             - quota_exceeded
+            - stale_sequence
             - still_up
             - too_few_nodes
             - too_large

@@ -51,7 +51,16 @@ const (
 	acquireOp = `{"op":"acquire","namespace":"jobs","lock":"a"}`
 )
 
-var releaseOp = `{"op":"release","namespace":"jobs","lock":"b","lease":"` + fakeLeaseSecret + `"}`
+var (
+	releaseOp       = releaseOpWith(fakeLeaseSecret)
+	forgedReleaseOp = releaseOpWith(fakeID.String() + "." + strings.Repeat("A", proofLength))
+)
+
+func releaseOpWith(secret string) string {
+	return `{"op":"release","namespace":"jobs","lock":"b","lease":"` + secret + `"}`
+}
+
+func acquireOpIn(namespace string) string { return strings.Replace(acquireOp, "jobs", namespace, 1) }
 
 // batchBody returns a request. members is empty, or ends with a comma.
 func batchBody(members string, operations ...string) string {

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"context"
 
 	"lockd/httpapi/guard"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 )
 
@@ -23,6 +25,15 @@ type quickService struct {
 
 func (q *quickService) ExecuteCommand(context.Context, *leasepb.Command) (*leasepb.Result, error) {
 	return q.result, nil
+}
+
+func (q *quickService) ExecuteBatch(_ context.Context, cmd *leasepb.Command) ([]lease.BatchResult, error) {
+	results := make([]lease.BatchResult, len(cmd.GetBatch().Operations))
+	outcome := &leasepb.BatchOutcome{Lease: fakeID[:], Token: 42, ExpiresInMs: 30_000}
+	for i := range results {
+		results[i] = lease.BatchResult{Group: 1, Outcome: outcome}
+	}
+	return results, nil
 }
 
 // deadWriter is an http.ResponseWriter that discards the response.
@@ -77,4 +88,14 @@ func BenchmarkRelease(b *testing.B) {
 
 func BenchmarkKeepalive(b *testing.B) {
 	benchmarkHandler(b, "/v1/leases/"+benchLease+"/keepalive", "", nil)
+}
+
+func BenchmarkBatchOf64(b *testing.B) {
+	var operations []string
+	for i := range 32 {
+		name := fmt.Sprintf(`"namespace":"jobs-%d","lock":"nightly-%d"`, i%16, i)
+		operations = append(operations,
+			`{"op":"acquire",`+name+`}`, `{"op":"release",`+name+`,"lease":"`+benchLease+`","token":42}`)
+	}
+	benchmarkHandler(b, batchPath, batchBody(testLane+`"ttl":"30s","owner":"worker-17",`, operations...), nil)
 }

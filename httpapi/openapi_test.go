@@ -217,6 +217,7 @@ var examples = map[string]example{
 	"POST /v1/leases/keepalive":                  {"/v1/leases/keepalive", `{"leases":["` + fakeLeaseSecret + `","x"]}`, nil},
 	"POST /v1/multilock/acquire":                 {multiAcquire, `{"locks":[{"namespace":"jobs","lock":"a"}]}`, changes},
 	"POST /v1/multilock/release":                 {multiRelease, `{"lease":"` + fakeLeaseSecret + `","locks":[{"namespace":"jobs","lock":"a"}]}`, changes},
+	"POST " + batchPath:                          {batchPath, batchBody("", releaseOp), []int{409, 500, 503}},
 	"GET /v1/cluster":                            {"/v1/cluster", "", reads},
 	"GET /v1/cluster/ring":                       {"/v1/cluster/ring?namespace=jobs", "", reads},
 	"GET /v1/cluster/transactions":               {"/v1/cluster/transactions", "", reads},
@@ -286,6 +287,9 @@ func TestTheServerIsAsDocumented(t *testing.T) {
 
 // limit returns the maximum length of the request body.
 func (e example) limit() int {
+	if e.path == batchPath {
+		return maxBatchBodyBytes
+	}
 	if slices.Contains([]string{multiAcquire, multiRelease, "/v1/leases/keepalive"}, e.path) {
 		return maxLongBodyBytes
 	}
@@ -346,6 +350,11 @@ func answers(t *testing.T, d *document, rt *route, e example) (statuses []int) {
 		}
 	}
 	switch rt.path {
+	case batchPath: // only its acquires count against the rate
+		limited := start(t, svc, func(c *Config) { c.Quotas.RequestsPerSecond = 1 })
+		for statuses[len(statuses)-1] != http.StatusTooManyRequests {
+			ask(limited, e.path, batchBody("", acquireOp))
+		}
 	case "/readyz":
 		svc.notReady = []api.GroupNotReady{{Group: 1, Reason: "no leader"}}
 		ask(n, e.path, "")
@@ -382,6 +391,7 @@ func TestRarerAnswersAreAsDocumented(t *testing.T) {
 	acquire := routeOf("POST " + lockPathPattern + "/acquire")
 	d.check(t, acquire, n.ask("POST", acquirePath, `{"mode":"permit","permits":2,"limit":3,"metadata":{"a":"b"},"owner":"ä"}`))
 	d.check(t, acquire, n.ask("POST", acquirePath, `{"ttl":3}`))
+	d.check(t, routeOf("POST "+batchPath), n.ask("POST", batchPath, batchBody(testLane, releaseOp, forgedReleaseOp, `{}`)))
 	newKey := start(t, &fakeService{leaseKeys: func() (*access.LeaseKeys, error) { return keysUpTo(1<<63, 0), nil }})
 	d.check(t, routeOf("POST /v1/leases/{lease}/keepalive"), newKey.ask("POST", "/v1/leases/"+newLeaseProofs(keysUpTo(0)).leaseSecret(fakeID)+"/keepalive", ""))
 	release := routeOf("POST " + lockPathPattern + "/release")

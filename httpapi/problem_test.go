@@ -28,8 +28,10 @@ var contractCodes = []string{
 	"409 last_group",      // an extension
 	"409 lock_held",
 	"409 mode_conflict",
+	"409 not_batchable", // an extension
 	"409 not_cancellable",
 	"409 not_holder",
+	"409 stale_sequence",    // an extension
 	"409 still_up",          // an extension
 	"409 too_few_nodes",     // an extension
 	"409 withdrawn",         // an extension

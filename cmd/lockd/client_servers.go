@@ -69,11 +69,7 @@ type clientServers []clientServer
 
 func newClientServers(c Config, l clientListeners, e exposure, node *sharding.Node, auditLog *audit.Log, logger zerolog.Logger, m *metrics.Metrics, registry *prometheus.Registry) (clientServers, *httpapi.Server) {
 	isInsecure := e.insecurityOf(node)
-	metered := meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}
-	var service httpapi.Service = metered
-	if batches, ok := any(node).(httpapi.BatchService); ok {
-		service = meteredBatchService{metered, batches}
-	}
+	service := meteredBatchService{meteredService{exposedService{node, isInsecure}, m, c.lastBackup(), logger}, node}
 	rest := httpapi.New(httpapi.Config{
 		ClusterID: node.ClusterID,
 		AuditLog:  auditLog,

@@ -88,6 +88,26 @@ func TestLocksAndErrors(t *testing.T) {
 	}
 }
 
+func TestBatch(t *testing.T) {
+	node := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
+	c := must(NewClientWithResponses(node.URL))
+	send := func(sequence int64, operations ...BatchOperation) []BatchResult {
+		request := BatchRequest{Lane: new("0123456789abcdef"), Sequence: &sequence, Ttl: new("10m"), Operations: operations}
+		response := must(c.BatchWithResponse(t.Context(), nil, request))
+		return decoded(t, response.JSON200, response.Body).Results
+	}
+	acquire := BatchOperation{Op: "acquire", Namespace: "jobs", Lock: "a"}
+	results := send(1, acquire, acquire)
+	grant, refusal := results[0], results[1]
+	if grant.Lease == nil || refusal.Code == nil || *refusal.Code != "lock_held" {
+		t.Fatalf("two acquires of one lock: %+v", results)
+	}
+	released := send(2, BatchOperation{Op: "release", Namespace: "jobs", Lock: "a", Lease: grant.Lease, Token: grant.Token})[0]
+	if released.Code != nil || *released.Token != *grant.Token {
+		t.Errorf("release: %+v", released)
+	}
+}
+
 func TestLargeTokensAfterRestore(t *testing.T) {
 	ctx := t.Context()
 	old := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
