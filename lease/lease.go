@@ -1,7 +1,7 @@
 package lease
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/base32"
 	"encoding/binary"
 	"fmt"
@@ -55,6 +55,18 @@ func (id ID) String() string { return lowerEncoding.EncodeToString(id[:]) }
 
 // HomeHash returns the hash of the lease's home namespace.
 func (id ID) HomeHash() uint64 { return binary.BigEndian.Uint64(id[:8]) }
+
+// compare orders IDs by their bytes, faster than bytes.Compare does for so few.
+func (id *ID) compare(other *ID) int {
+	order := binary.BigEndian
+	if a, b := order.Uint64(id[:]), order.Uint64(other[:]); a != b {
+		return cmp.Compare(a, b)
+	}
+	if a, b := order.Uint64(id[8:]), order.Uint64(other[8:]); a != b {
+		return cmp.Compare(a, b)
+	}
+	return cmp.Compare(order.Uint32(id[16:]), order.Uint32(other[16:]))
+}
 
 // maxLockEntriesPerLease bounds the locks that one lease holds, waits for or has
 // reserved.
@@ -180,7 +192,7 @@ func (l *lease) transactionID(number uint64) TransactionID {
 	return TransactionID{HomeHash: l.id.HomeHash(), Number: number}
 }
 
-func lessLease(a, b *lease) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }
+func lessLease(a, b *lease) bool { return a.id.compare(&b.id) < 0 }
 
 // liveLease returns a lease that has not ended, or nil.
 func (s *State) liveLease(id ID) *lease {
@@ -193,7 +205,7 @@ func (s *State) liveLease(id ID) *lease {
 // leaseRecord returns a lease that may have ended, or nil.
 func (s *State) leaseRecord(id ID) *lease {
 	s.scratch.lookupKeys.lease.id = id
-	l, _ := s.leases.Get(&s.scratch.lookupKeys.lease)
+	l, _ := s.leases.GetHint(&s.scratch.lookupKeys.lease, &s.scratch.hints.lease)
 	return l
 }
 
@@ -235,7 +247,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 	}
 	s.derived.recordBytes += l.sizeBytes()
 	s.derived.leasesByMaker.add(l.madeBy, 1)
-	s.leases.Set(l)
+	s.leases.SetHint(l, &s.scratch.hints.lease)
 	return l
 }
 

@@ -196,7 +196,7 @@ func (s *State) removeLease(l *lease) {
 		s.stopTimer(l.expiryTimer())
 	}
 	s.derived.recordBytes -= l.sizeBytes()
-	s.leases.Delete(l)
+	s.leases.DeleteHint(l, &s.scratch.hints.lease)
 	s.indexLease(l, unindexed)
 	s.countListedNamespaces(l.remoteNamespaces.len())
 	n := s.mutableNamespace(l.homeNamespace)
@@ -239,7 +239,8 @@ func (s *State) reportFullyReleased(e *endedLease) {
 func lessEndedLease(a, b *endedLease) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }
 
 func (s *State) endedLease(id ID) *endedLease {
-	e, _ := s.endedLeases.Get(&endedLease{id: id})
+	s.scratch.lookupKeys.endedLease.id = id
+	e, _ := s.endedLeases.Get(&s.scratch.lookupKeys.endedLease)
 	return e
 }
 

@@ -67,7 +67,7 @@ type lockRecord struct {
 
 func (s *State) lockRecord(name lockName) *lockRecord {
 	s.scratch.lookupKeys.lock.name = name
-	l, _ := s.locks.Get(&s.scratch.lookupKeys.lock)
+	l, _ := s.locks.GetHint(&s.scratch.lookupKeys.lock, &s.scratch.hints.lock)
 	return l
 }
 
@@ -88,7 +88,7 @@ func (s *State) mutableLockSameIndex(name lockName) *lockRecord {
 		n.lockCount++
 		name.namespace = n.name
 		l = &lockRecord{name: name, lastToken: s.indexOfRemovedLock(name), generation: s.generation}
-		s.locks.Set(l)
+		s.locks.SetHint(l, &s.scratch.hints.lock)
 	case l.generation != s.generation:
 		clone := *l
 		clone.holders = l.holders.clone()
@@ -224,7 +224,7 @@ func (s *State) grantAvailableLocks() {
 		}
 		s.removeUnfinishedLock(l)
 		if l.isUnused() {
-			s.locks.Delete(l)
+			s.locks.DeleteHint(l, &s.scratch.hints.lock)
 			n := s.mutableNamespace(l.name.namespace)
 			n.lockCount--
 			s.removeUnusedNamespace(n)

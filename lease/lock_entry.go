@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"bytes"
 	"iter"
 
 	"lockd/lease/leasepb"
@@ -60,7 +59,7 @@ func lessLockEntry(a, b *lockEntry) bool {
 }
 
 func compareLockEntries(a, b *lockEntry) int {
-	if c := bytes.Compare(a.lease[:], b.lease[:]); c != 0 {
+	if c := a.lease.compare(&b.lease); c != 0 {
 		return c
 	}
 	return a.lock.compare(b.lock)
@@ -68,7 +67,7 @@ func compareLockEntries(a, b *lockEntry) int {
 
 func (s *State) lockEntry(id ID, name lockName) *lockEntry {
 	s.scratch.lookupKeys.lockEntry.lease, s.scratch.lookupKeys.lockEntry.lock = id, name
-	p, _ := s.derived.lockEntries.Get(&s.scratch.lookupKeys.lockEntry)
+	p, _ := s.derived.lockEntries.GetHint(&s.scratch.lookupKeys.lockEntry, &s.scratch.hints.lockEntry)
 	return p
 }
 
@@ -134,7 +133,7 @@ func (s *State) addHolder(le *lease, l *lockRecord, p *lockEntry) {
 	}
 	s.countTouchedRecords(1)
 	s.derived.recordBytes += p.sizeBytes()
-	s.derived.lockEntries.Set(p)
+	s.derived.lockEntries.SetHint(p, &s.scratch.hints.lockEntry)
 	s.recordEvent(leasepb.EventType_EVENT_ACQUIRED, p, "")
 }
 
@@ -153,7 +152,7 @@ func (s *State) removeHolder(le *lease, p *lockEntry, how endCause) {
 	le.uses.held--
 	s.countTouchedRecords(1)
 	s.derived.recordBytes -= p.sizeBytes()
-	s.derived.lockEntries.Delete(p)
+	s.derived.lockEntries.DeleteHint(p, &s.scratch.hints.lockEntry)
 	s.recordEvent(how.eventType, p, how.reason)
 	s.scheduleRecheck(l)
 	s.noteRemoteRelease(le, p.lock.namespace)

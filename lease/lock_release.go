@@ -159,7 +159,7 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 		return &leasepb.Result{Cancelled: withdrawn, More: true} // the remaining transactions may rely on held locks
 	}
 	var notHeld []lockName
-	var entries []*lockEntry
+	entries := make([]*lockEntry, 0, 1) // on the stack
 	more := false
 	if len(locks) == 0 {
 		room := s.remainingReleases()

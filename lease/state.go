@@ -71,6 +71,13 @@ type applyScratch struct {
 	droppedResult leasepb.Result
 	dropsResult   bool
 	lookupKeys    lookupKeys
+	hints         pathHints
+}
+
+// pathHints remember where the last search of a tree has ended. An operation visits its lease, lock and holder
+// several times, and the later visits then need hardly any comparison. A wrong hint only costs time.
+type pathHints struct {
+	lease, lock, lockEntry btree.PathHint
 }
 
 // lookupKeys contains the search keys of the trees, so that a look-up allocates no
@@ -85,6 +92,7 @@ type lookupKeys struct {
 	transaction   transaction
 	intent        intent
 	lane          laneRecord
+	endedLease    endedLease
 }
 
 // New returns the state of a new group. It owns no ranges, and refuses all commands
@@ -196,8 +204,8 @@ func (s *State) beginEntry(index uint64, cmd *leasepb.Command) {
 	}
 }
 
-// maxReusedItems bounds the lists that one entry leaves to the next.
-const maxReusedItems = 128
+// maxReusedItems bounds the lists that one entry leaves to the next. Those of a full batch fit.
+const maxReusedItems = 3 * MaxBatchOperations
 
 // reused returns an empty list with the memory of a short one.
 func reused[T any](list []T) []T {
