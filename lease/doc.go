@@ -1,10 +1,11 @@
 // Package lease is the replicated state machine of one raft group. It stores the group's
-// leases, its locks with their holders and queues, transactions, and idempotency keys.
+// leases, its locks with their holders and queues, transactions, idempotency keys, and the
+// records of lanes (lane.go).
 //
 // The package is pure: Apply depends only on the state and the log entry. It has no
 // clock, and knows neither raft nor HTTP nor the other groups. Apply returns timers
 // (Outcome.Timers) to its caller. The group's leader measures them, and proposes the
-// entries that end a lease, a wait, a lock-delay or an idempotency key.
+// entries that end a lease, a wait, a lock-delay, an idempotency key or the record of a lane.
 //
 // State keeps these rules, and Check verifies them:
 //  1. a lock is granted only if its mode and limit allow one more holder;

@@ -32,6 +32,9 @@ func TestResultError(t *testing.T) {
 		leasepb.Code_MOVE_REFUSED:         ErrRefused,
 		leasepb.Code_MOVE_GAP:             ErrRefused,
 		leasepb.Code_RELEASE_PENDING:      nil,
+		leasepb.Code_NOT_BATCHABLE:        ErrNotBatchable,
+		leasepb.Code_STALE_SEQUENCE:       ErrStaleSequence,
+		leasepb.Code_REFUSED_BY_NODE:      ErrRefused,
 	}
 	for number, name := range leasepb.Code_name {
 		code := leasepb.Code(number)

@@ -133,6 +133,14 @@ func writeFormat(t *testing.T) {
 		"force jobs/b2 reason=stuck",
 		"release jobs/b2 t2",
 		"force jobs/b2 reason=stuck",
+		// Batches: a replay with another position, a stale copy, a release that wakes a waiter, and a forgotten lane.
+		"batch p1 1 0,acquire,jobs/v1,v1 1,acquire,jobs/v1,v2 2,rate,jobs/v2 3,acquire,far/v,v3 owner=ann",
+		"batch p1 1 0,acquire,jobs/v1,v4 255,acquire,other/v2:permit:2/3,v5 owner=ann",
+		"acquire jobs/v1 v6 oneshot wait=9s attempt=1/70",
+		"batch p2 2 0,release,jobs/v1,v1 1,release,jobs/n,u1 2,release,jobs/v3,v1 3,acquire,jobs/b1:shared,v7",
+		"batch p2 1 0,acquire,jobs/v4,v8",
+		"batch p3 1 0,release,other/v2,v5 delay=5s",
+		"forget-lane p3",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -140,16 +148,23 @@ func writeFormat(t *testing.T) {
 		"own next",
 		"create c3 ns=next",
 		"acquire next/x c3",
+		"batch p1 1 4,acquire,next/v,v9",
 		"freeze 103 next",
 		"export 103",
 		"group a",
 		"import 103 next",
 		"freeze 104 other",
 	} {
+		if line == "forget-lane p3" {
+			line += fmt.Sprint(" index=", s.state.Counter())
+		}
 		s.command(line)
 	}
 	if !s.state.HasBarrier("jobs", "b1") || s.state.HasBarrier("jobs", "b2") {
 		t.Fatal("want a barrier on jobs/b1, and none on jobs/b2")
+	}
+	if s.state.laneRecord(laneID(hashText("p2"))) == nil || s.state.laneRecord(laneID(hashText("p3"))) != nil {
+		t.Fatal("want a record of lane p2, and none of p3")
 	}
 	kinds := make(map[string]bool)
 	var log strings.Builder

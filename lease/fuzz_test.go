@@ -74,8 +74,8 @@ func seal(records []byte) []byte {
 	return binary.BigEndian.AppendUint64(b, xxhash.Sum64(b))
 }
 
-// shake ends all moves, waits, lock-delays, idempotency keys and leases of a state one by
-// one.
+// shake ends all moves, waits, lock-delays, idempotency keys, lanes and leases of a state one
+// by one.
 func shake(t *testing.T, s *State) {
 	must(t, s)
 	for m := range s.OpenMoves {
@@ -123,6 +123,9 @@ func theEnd(id TimerID) *leasepb.Command {
 		cmd.Op = &leasepb.Command_EndLockDelay{EndLockDelay: &leasepb.EndLockDelay{Locks: []*leasepb.LockDelayRef{{Lock: ref, Index: id.Number}}}}
 	case TimerIdempotencyKey:
 		cmd.Op = &leasepb.Command_ForgetKeys{ForgetKeys: &leasepb.ForgetKeys{Keys: []*leasepb.RememberedKeyRef{{Hash: id.Key[:], Index: id.Number}}}}
+	case TimerLane:
+		forget := &leasepb.ForgetLanes{Lanes: []*leasepb.LaneRef{{Lane: id.Key[:], Index: id.Number}}}
+		cmd.Op = &leasepb.Command_ForgetLanes{ForgetLanes: forget}
 	case TimerLease:
 		cmd.Op = &leasepb.Command_Expire{Expire: &leasepb.Expire{Leases: [][]byte{id.Lease[:]}}}
 	}
