@@ -21,7 +21,8 @@ import (
 
 // A cluster of a recent release is upgraded node by node, under load. No lock may have two holders, tokens must
 // grow, and all grants must stay, with either version as the leader. In between, nodes of both versions must serve
-// requests, grant multi-locks and move namespaces and replicas together.
+// requests, grant multi-locks and move namespaces and replicas together. The Go client must work without
+// batches until the last node is upgraded, and use them afterwards.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, v := range rollingVersions {
@@ -73,9 +74,13 @@ func testRollingUpgrade(t *testing.T, v version) {
 			c.change(client.Request{Method: "PUT", Path: "/v1/cluster/replicas", Body: object{"replicas": replicas}})
 		}
 		l.awaitProgress()
+		if i < 2 {
+			l.requireFallback()
+		}
 	}
-	l.stop()
 	c.awaitFormat(lease.Format)
+	l.awaitBatches()
+	l.stop()
 	h.requireWhole(c, want)
 }
 
@@ -97,6 +102,9 @@ type load struct {
 	locks [24]loadLock // each in a namespace of its own
 	pairs atomic.Int64 // acquires with their releases
 	stop  func()       // returns when the clients have finished
+
+	goPairs                       atomic.Int64 // of Go clients; pairs has those of plain requests
+	servedBatches, refusedBatches atomic.Int64
 }
 
 type loadLock struct {
@@ -119,6 +127,12 @@ func startLoad(c *cluster) *load {
 			}
 		})
 	}
+	clients.Go(func() {
+		random := rand.New(rand.NewPCG(seed, 6))
+		for ctx.Err() == nil && !l.t.Failed() {
+			l.runGoProgram(ctx, random)
+		}
+	})
 	l.stop = func() {
 		cancel()
 		clients.Wait()
@@ -129,7 +143,7 @@ func startLoad(c *cluster) *load {
 
 func (l *load) acquireAndRelease(random *rand.Rand) {
 	i := random.IntN(len(l.locks))
-	path, lock := lockPath(fmt.Sprint("load-", i), "x"), &l.locks[i]
+	path := lockPath(fmt.Sprint("load-", i), "x")
 	acquire := withRandomKey(random, post(path+"/acquire", object{"ttl": "10m", "wait": "1m"}))
 	hasOwnLease := random.IntN(2) == 0
 	if hasOwnLease { // in the namespace default, so that most locks are in another group
@@ -148,15 +162,8 @@ func (l *load) acquireAndRelease(random *rand.Rand) {
 		l.t.Errorf("%s: acquire: %+v", path, grant)
 		return
 	}
-	if lock.holders.Add(1) != 1 {
-		l.t.Errorf("%s has two holders", path)
-	}
 	token := grant.NumberField("token")
-	if last := lock.lastToken.Swap(token); token <= last {
-		l.t.Errorf("%s: token %d after %d", path, token, last)
-	}
-	time.Sleep(time.Millisecond) // gives a second holder the time to show
-	lock.holders.Add(-1)
+	l.checkHolder(i, token)
 	release := post(path+"/release", object{"lease": grant.StringField("lease"), "token": token})
 	if hasOwnLease {
 		release = remove("/v1/leases/" + grant.StringField("lease"))
@@ -166,6 +173,19 @@ func (l *load) acquireAndRelease(random *rand.Rand) {
 		l.t.Errorf("%s: release of token %d: %+v", path, token, response)
 	}
 	l.pairs.Add(1)
+}
+
+// checkHolder is what a client does while it holds the lock with an index.
+func (l *load) checkHolder(i int, token int64) {
+	lock := &l.locks[i]
+	if lock.holders.Add(1) != 1 {
+		l.t.Errorf("load-%d/x has two holders", i)
+	}
+	if last := lock.lastToken.Swap(token); token <= last {
+		l.t.Errorf("load-%d/x: token %d after %d", i, token, last)
+	}
+	time.Sleep(time.Millisecond) // gives a second holder the time to show
+	lock.holders.Add(-1)
 }
 
 func withRandomKey(random *rand.Rand, r client.Request) client.Request {
@@ -194,6 +214,8 @@ func sendToAny(ctx context.Context, random *rand.Rand, urls []string, r client.R
 
 func (l *load) awaitProgress() {
 	l.t.Helper()
-	goal := l.pairs.Load() + 2*int64(len(l.locks))
-	proc.Eventually(l.t, patience, "clients continue", func() bool { return l.pairs.Load() > goal })
+	goal, goGoal := l.pairs.Load()+2*int64(len(l.locks)), l.goPairs.Load()+int64(len(l.locks))
+	proc.Eventually(l.t, patience, "clients continue", func() bool {
+		return l.pairs.Load() > goal && l.goPairs.Load() > goGoal
+	})
 }

@@ -1,0 +1,86 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"time"
+
+	"lockd/client"
+	"lockd/internal/testing/proc"
+)
+
+// runGoProgram takes some locks of the load with a new Go client. The programs are short, because a client sends no
+// batch for a while after one was refused.
+func (l *load) runGoProgram(ctx context.Context, random *rand.Rand) {
+	const goroutines, pairsEach = 3, 4
+	first := random.IntN(len(l.urls))
+	c := client.New(append(l.urls[first:len(l.urls):len(l.urls)], l.urls[:first]...)...)
+	c.MaxWait, c.ObserveCall = patience, l.countBatch
+	var workers sync.WaitGroup
+	for range goroutines {
+		locks := random.Perm(len(l.locks))[:pairsEach]
+		workers.Go(func() {
+			for _, i := range locks {
+				if ctx.Err() == nil {
+					l.lockAndUnlock(c, i)
+					time.Sleep(20 * time.Millisecond) // leaves the processors to the nodes of other tests
+				}
+			}
+		})
+	}
+	workers.Wait()
+	if err := c.Close(); err != nil {
+		l.t.Logf("close a Go client: %v", err) // its leases expire
+	}
+}
+
+func (l *load) lockAndUnlock(c *client.Client, i int) {
+	name := fmt.Sprintf("load-%d/x", i)
+	lock, err := c.Lock(context.Background(), client.Exclusive(name))
+	if err != nil {
+		l.t.Errorf("%s: Lock: %v", name, err)
+		return
+	}
+	l.checkHolder(i, int64(lock.Token()))
+	switch err := lock.Unlock(); {
+	case errors.Is(err, client.ErrLost):
+		l.t.Errorf("%s: Unlock: %v", name, err)
+	case err != nil:
+		l.t.Logf("%s: Unlock: %v", name, err) // it does not wait for long, and the lease expires
+	default:
+		l.goPairs.Add(1)
+	}
+}
+
+func (l *load) countBatch(call client.Call) {
+	if call.Path != "/v1/batch" {
+		return
+	}
+	switch call.Status {
+	case http.StatusOK:
+		l.servedBatches.Add(1)
+	case http.StatusNotFound, http.StatusConflict: // at an old node, and at a new one
+		l.refusedBatches.Add(1)
+	}
+}
+
+// requireFallback checks that Go clients have tried batches, and have made all their progress without them.
+func (l *load) requireFallback() {
+	l.t.Helper()
+	if served, refused := l.servedBatches.Load(), l.refusedBatches.Load(); served > 0 || refused == 0 {
+		l.t.Errorf("with old nodes in the cluster, %d batches were served and %d refused", served, refused)
+	}
+}
+
+func (l *load) awaitBatches() {
+	l.t.Helper()
+	proc.Eventually(l.t, patience, "Go clients use batches", func() bool {
+		return l.servedBatches.Load() > 2*int64(len(l.locks))
+	})
+}
