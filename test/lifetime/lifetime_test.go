@@ -35,6 +35,7 @@ var faults = []fault{
 	{"python-lock-reused", reusePythonLock},
 	{"hint-at-stranger", hintAtStranger},
 	{"late-copies", sendLateCopies},
+	{"late-batches", sendLateBatches},
 	{"shortened-ttl", takeAfterShortenedTTL},
 	{"nginx-paused", pauseNginx},
 	{"consul-holder-isolated", isolateConsulHolder},
@@ -70,8 +71,10 @@ func TestLifetime(t *testing.T) {
 
 	w.awaitProgress()
 	w.backUp()
-	counts := make(map[string]int)
-	for _, f := range append([]fault{{"upgrade", upgrade}}, selected...) {
+	w.inflict(fault{"upgrade", upgrade})
+	w.addBatchingUsers()
+	counts := map[string]int{"upgrade": 1}
+	for _, f := range selected {
 		w.inflict(f)
 		counts[f.name]++
 	}
@@ -83,7 +86,9 @@ func TestLifetime(t *testing.T) {
 	for _, u := range w.users {
 		w.await("a grant for "+u.name(), func() bool { return w.history.hasGrant(u.name(), 0) })
 	}
+	w.awaitBatchedGrant()
 	t.Logf("faults: %v", counts)
+	t.Logf("grants in batches at the relay: %d", w.relay.batchedGrants.Load())
 	t.Logf("confirmed beliefs: %v", countByClient(w.history.snapshot()))
 }
 

@@ -3,6 +3,7 @@ package lifetime
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -11,8 +12,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"lockd/api"
 	"lockd/client"
 )
 
@@ -25,14 +28,16 @@ type relay struct {
 	route route
 	nodes []string
 
+	batchedGrants atomic.Int64
+
 	mu       sync.Mutex
 	requests int
 	copies   []requestCopy
 	hint     string // replaces the address of the leader; "" hides it
 }
 
-// A requestCopy is a request with an Idempotency-Key that has succeeded. lockd does not remember
-// refusals, so a copy of any other request may rightly take effect.
+// A requestCopy is a request with an Idempotency-Key that has succeeded, or a batch whose results are all final. A copy
+// of any other request may rightly take effect.
 type requestCopy struct {
 	request client.Request
 	sent    time.Duration
@@ -57,8 +62,7 @@ func (w *world) startRelay() *relay {
 			ErrorLog:  w.log,
 			Rewrite:   func(p *httputil.ProxyRequest) { p.SetURL(&url.URL{Scheme: "http", Host: r.nextNode()}) },
 			ModifyResponse: func(response *http.Response) error {
-				r.handleResponse(duplicate, response)
-				return nil
+				return r.handleResponse(duplicate, response)
 			},
 		}
 		proxy.ServeHTTP(out, in)
@@ -79,16 +83,44 @@ func (r *relay) nextNode() string {
 	return r.nodes[r.requests%len(r.nodes)]
 }
 
-func (r *relay) handleResponse(duplicate requestCopy, response *http.Response) {
+func (r *relay) handleResponse(duplicate requestCopy, response *http.Response) (err error) {
+	isRemembered := duplicate.request.IdempotencyKey != ""
+	if duplicate.request.Path == batchPath && response.StatusCode == http.StatusOK {
+		if isRemembered, err = r.inspectBatch(response); err != nil {
+			return err
+		}
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	response.Header.Del("Lockd-Leader")
 	if r.hint != "" {
 		response.Header.Set("Lockd-Leader", r.hint)
 	}
-	if duplicate.request.IdempotencyKey != "" && response.StatusCode == http.StatusOK {
+	if isRemembered && response.StatusCode == http.StatusOK {
 		r.copies = append(slices.DeleteFunc(r.copies, requestCopy.isTooOld), duplicate)
 	}
+	return nil
+}
+
+// inspectBatch counts the grants in the response to a batch, and reports whether all results are final.
+func (r *relay) inspectBatch(response *http.Response) (isFinal bool, err error) {
+	body, err := io.ReadAll(response.Body)
+	if err := errors.Join(err, response.Body.Close()); err != nil {
+		return false, err
+	}
+	response.Body = io.NopCloser(bytes.NewReader(body))
+	var batch api.BatchResults
+	if err := json.Unmarshal(body, &batch); err != nil {
+		return false, err
+	}
+	isFinal = true
+	for _, result := range batch.Results {
+		isFinal = isFinal && result.IsFinal()
+		if result.Lease != "" {
+			r.batchedGrants.Add(1)
+		}
+	}
+	return isFinal, nil
 }
 
 func (c requestCopy) isTooOld() bool { return now()-c.sent > copyLifetime }

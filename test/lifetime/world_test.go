@@ -22,12 +22,14 @@ const hangLimit = 2 * time.Minute
 
 // world is a cluster with its proxies and its users. Faults run in the goroutine of the test.
 type world struct {
-	t   *testing.T
-	rng *rand.Rand // for the goroutine of the test
-	dir string     // logs, backups and the history; kept after a failure
-	log *log.Logger
+	t    *testing.T
+	seed uint64
+	rng  *rand.Rand // for the goroutine of the test
+	dir  string     // logs, backups and the history; kept after a failure
+	log  *log.Logger
 
 	ctx        context.Context // cancelled at the end of the run
+	cancel     context.CancelFunc
 	background sync.WaitGroup
 
 	cluster      *cluster
@@ -47,7 +49,7 @@ type world struct {
 func newWorld(t *testing.T, seed uint64, release string) *world {
 	isolateEnvironment(t)
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), ctx: ctx}
+	w := &world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), ctx: ctx, cancel: cancel}
 	w.history.lastGrant = make(map[string]time.Duration)
 	t.Cleanup(cancel)
 	w.createDir()
@@ -56,17 +58,26 @@ func newWorld(t *testing.T, seed uint64, release string) *world {
 	w.stranger = proc.NewCluster(quietT{t, w.log}, single).Nodes[0]
 	w.cluster.start(w.stranger)
 	w.chooseLockNames()
-	w.createUsers()
+	users := w.createUsers()
 
-	t.Cleanup(func() { // runs before the servers are stopped
-		cancel()
-		w.background.Wait()
-	})
+	t.Cleanup(w.stopUsers) // runs before the servers are stopped
 	w.background.Go(func() { w.history.stalls.run(ctx) })
-	for i, u := range w.users {
-		w.background.Go(func() { w.contend(u, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
+	for _, u := range users {
+		w.addUser(u)
 	}
 	return w
+}
+
+func (w *world) stopUsers() {
+	w.cancel()
+	w.background.Wait()
+}
+
+// addUser lets a user contend until the end of the test.
+func (w *world) addUser(u user) {
+	w.users = append(w.users, u)
+	rng := rand.New(rand.NewPCG(w.seed, uint64(len(w.users))))
+	w.background.Go(func() { w.contend(u, rng) })
 }
 
 // isolateEnvironment removes the variables that would send clients to other servers, or give them
@@ -97,13 +108,13 @@ func (w *world) chooseLockNames() {
 }
 
 // createUsers starts the proxies, and creates users of each kind on several routes.
-func (w *world) createUsers() {
+func (w *world) createUsers() []user {
 	direct := route{"direct", w.cluster.addrs(restPort)}
 	haproxy, consulHAProxy := w.startHAProxy()
 	w.nginx, w.nginxProcess = w.startNginx()
 	w.relay = w.startRelay()
 	program := func(c adapter.Client, r route) user { return w.startProgram(c, r).user() }
-	w.users = []user{
+	return []user{
 		program(adapter.Go, direct), program(adapter.Go, w.nginx), program(adapter.Go, w.relay.route),
 		program(adapter.Python, haproxy), program(adapter.Python, w.nginx), program(adapter.Python, w.relay.route),
 		program(adapter.Asyncio, direct), program(adapter.Asyncio, w.relay.route),
