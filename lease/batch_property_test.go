@@ -118,7 +118,9 @@ func singleCommand(batch *leasepb.Command, op *leasepb.BatchOperation) *leasepb.
 		}}
 		return cmd
 	}
-	lock := &leasepb.LockRequest{Namespace: op.Namespace, Lock: op.Lock, Mode: op.Mode, Permits: op.Permits, Limit: op.Limit}
+	lock := &leasepb.LockRequest{
+		Namespace: op.Namespace, Lock: op.Lock, Mode: op.Mode, Permits: op.Permits, Limit: op.Limit,
+	}
 	of := batch.GetBatch().NewLease
 	cmd.Op = &leasepb.Command_Acquire{Acquire: &leasepb.Acquire{
 		Lease: op.Lease, OneShot: of, Metadata: of.Metadata, IsFinal: true, Locks: []*leasepb.LockRequest{lock},
@@ -183,7 +185,8 @@ func compareWithSingles(t *testing.T, s *State, cmd *leasepb.Command) []*leasepb
 	must(t, s)
 	twin.storeLane(*s.lanes.Items()[0])
 	follower.ApplyWithoutResult(1, 1, cmd)
-	if state := encodeState(t, s); !bytes.Equal(state, encodeState(t, twin)) || !bytes.Equal(state, encodeState(t, follower)) {
+	state := encodeState(t, s)
+	if !bytes.Equal(state, encodeState(t, twin)) || !bytes.Equal(state, encodeState(t, follower)) {
 		t.Fatalf("%v: the twin or the follower has another state", cmd)
 	}
 	return applied.Result.Outcomes
@@ -287,7 +290,8 @@ func (w *laneWorld) currentBatch(lane string) *sentBatch {
 	if b := w.current[lane]; b != nil && slices.Contains(b.outcomes, nil) {
 		return b
 	}
-	b := &sentBatch{lane: lane, sequence: len(w.batches) + 1, outcomes: make([]*leasepb.BatchOutcome, 1+w.random.IntN(3))}
+	b := &sentBatch{lane: lane, sequence: len(w.batches) + 1}
+	b.outcomes = make([]*leasepb.BatchOutcome, 1+w.random.IntN(3))
 	for range b.outcomes {
 		namespace := oneOf(w.random, laneNamespaces...)
 		b.operations = append(b.operations,

@@ -130,7 +130,8 @@ func TestR31RestoreKeepsOutcomes(t *testing.T) {
 	requireReplay(restore(), ok, ok, held)
 
 	whole := restore()
-	for namespace, want := range map[string][]leasepb.Code{"jobs": {ok, elsewhere, held}, "far": {elsewhere, ok, elsewhere}} {
+	byGroup := map[string][]leasepb.Code{"jobs": {ok, elsewhere, held}, "far": {elsewhere, ok, elsewhere}}
+	for namespace, want := range byGroup {
 		part, err := whole.SplitOff([]*leasepb.HashRange{around(namespace)})
 		if err != nil {
 			t.Fatal(err)

@@ -191,5 +191,6 @@ func (o *laneOutcome) isWellFormed() bool {
 		return false
 	}
 	hasRefusal := refusal != leasepb.NodeRefusal_NODE_REFUSAL_NONE
-	return o.token == 0 && !o.isGrant() && isValidNodeRefusal(refusal) && hasRefusal == (code == leasepb.Code_REFUSED_BY_NODE)
+	isByNode := code == leasepb.Code_REFUSED_BY_NODE
+	return o.token == 0 && !o.isGrant() && isValidNodeRefusal(refusal) && hasRefusal == isByNode
 }

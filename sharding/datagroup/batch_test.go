@@ -105,7 +105,8 @@ func TestBatchWakesWaitersAndQueries(t *testing.T) {
 		t.Errorf("the query for events got %+v", events)
 	}
 	for _, lock := range []string{"x", "y"} {
-		if at := r.s.leader.lockChanges.lastChange([]*leasepb.LockRequest{{Namespace: "jobs", Lock: lock}}); at != r.now {
+		locks := []*leasepb.LockRequest{{Namespace: "jobs", Lock: lock}}
+		if at := r.s.leader.lockChanges.lastChange(locks); at != r.now {
 			t.Errorf("%s has last changed at %v, want %v (R29)", lock, at, r.now)
 		}
 	}
