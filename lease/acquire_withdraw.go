@@ -49,7 +49,7 @@ func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Re
 	result := refuseWithdrawn()
 	switch {
 	case !isStored: // the acquire was refused, or has not arrived yet
-		if full := s.refuseIfFull(); full != nil {
+		if full := s.placeUnreservedKey(&k); full != nil {
 			return full
 		}
 	case k.isPending:

@@ -160,6 +160,13 @@ func writeFormat(t *testing.T) {
 		}
 		s.command(line)
 	}
+	for _, cmd := range commandsBeyondTheKeyBudget() {
+		s.log["a"] = append(s.log["a"], cmd)
+		s.state.Apply(uint64(len(s.log["a"])), 1, cmd)
+	}
+	if s.state.keyRecords.spareBytes == 0 {
+		t.Fatal("want a key in the spare")
+	}
 	if !s.state.HasBarrier("jobs", "b1") || s.state.HasBarrier("jobs", "b2") {
 		t.Fatal("want a barrier on jobs/b1, and none on jobs/b2")
 	}

@@ -248,7 +248,7 @@ func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
 // idempotency keys, and their number. It has at least one hash.
 func (s *State) rangesWithKeyLimit(of []*leasepb.HashRange, most int) (part []*leasepb.HashRange, n int) {
 	last := uint64(0)
-	for k := range s.keyRecordsIn(newHashRanges(of)) {
+	for k := range s.keyRecords.packedIn(newHashRanges(of)) {
 		if n >= most && k.homeHash != last {
 			return rangesUpTo(of, k.homeHash-1), n
 		}

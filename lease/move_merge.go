@@ -34,7 +34,7 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	u.mergeLeases()
 	addItems(s.transactions, in.transactions)
 	addItems(s.endedLeases, in.endedLeases)
-	addItems(s.keyRecords, in.keyRecords)
+	s.keyRecords.addAll(in.keyRecords)
 	u.resolveCommitted()
 	u.resolveReunitedLeases()
 	u.dropEndedLeases()

@@ -122,10 +122,6 @@ func (s *State) endedLeasesIn(in hashRanges) []*endedLease {
 	return slices.Collect(itemsIn(s.endedLeases, in, func(hash uint64) *endedLease { return &endedLease{id: smallestLeaseID(hash)} }, func(e *endedLease) uint64 { return e.id.HomeHash() }))
 }
 
-func (s *State) keyRecordsIn(in hashRanges) iter.Seq[*keyRecord] {
-	return itemsIn(s.keyRecords, in, func(hash uint64) *keyRecord { return &keyRecord{homeHash: hash} }, func(k *keyRecord) uint64 { return k.homeHash })
-}
-
 // moveSplit is a Freeze while it is applied.
 type moveSplit struct {
 	rangeMove
@@ -262,9 +258,8 @@ func (c *moveSplit) moveHomeRecords() {
 		from.endedLeases.Delete(e)
 		to.endedLeases.Set(e)
 	}
-	for _, k := range slices.Collect(from.keyRecordsIn(c.ranges)) {
-		from.keyRecords.Delete(k)
-		to.keyRecords.Set(k)
+	from.keyRecords.moveTo(to.keyRecords, c.ranges)
+	for k := range to.keyRecords.Summaries {
 		if !k.isPending {
 			from.stopTimer(k.expiryTimer())
 		}

@@ -79,6 +79,8 @@ const (
 	oldUnchargedLists oldRule = 5
 	// oldNoBarrier: a forced release never closes its lock, and depends on any intent, even if it names another token.
 	oldNoBarrier oldRule = 5
+	// oldKeysAmongLocks: keys count towards the room for locks, and a full table of keys refuses releases too.
+	oldKeysAmongLocks oldRule = 5
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

@@ -178,7 +178,7 @@ func (s *State) releasePart(key KeyHash, cmd *leasepb.Release) *leasepb.Result {
 			break
 		}
 		result.Released = append(result.Released, grantMessages(k.lockEntries)...)
-		result.NotHeld = append(result.NotHeld, lockRefMessages(k.notHeldLocks)...)
+		result.NotHeld = append(result.NotHeld, lockRefMessages(k.notHeldAmong(locksIn(namespace, cmd.Locks)))...)
 		result.Cancelled = result.Cancelled || k.cancelled
 	}
 	return result
@@ -191,8 +191,6 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 	next := keyRecord{hash: key, homeHash: homeHash, replayRule: replayAlways, lease: id, releaseNumber: cmd.ReleaseNumber}
 	known := s.keyRecord(homeHash, key)
 	switch {
-	case known == nil && s.keyRecords.Len() >= maxRememberedKeys:
-		return nil, refuseFullKeyTable()
 	case known == nil:
 	case known.releaseNumber != cmd.ReleaseNumber:
 		return nil, refuseMismatch()
@@ -210,11 +208,16 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 
 	s.scratch.releasedEntries = s.scratch.releasedEntries[:0]
 	result := s.releaseIfHeld(l, locks, cmd.LockDelayMs)
+	if known == nil && s.endedNothing(result) {
+		if full := s.placeUnreservedKey(&next); full != nil {
+			return nil, full
+		}
+	}
 	next.lockEntries = slices.Concat(next.lockEntries, s.scratch.releasedEntries)
 	next.cancelled = next.cancelled || result.Cancelled
 	next.isUnfinished = more
 	if len(cmd.Locks) > 0 {
-		next.notHeldLocks = convertAll(result.NotHeld, lockNameOf)
+		s.noteNotHeld(&next, result.NotHeld)
 	}
 	if known != nil {
 		s.deleteKeyRecord(known)
@@ -227,7 +230,7 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 // waits for there, as many as the budget allows.
 func (s *State) locksToRelease(id ID, namespace string, listed []*leasepb.ReleaseRef) (locks []*leasepb.ReleaseRef, more bool) {
 	if len(listed) > 0 {
-		return slices.DeleteFunc(slices.Clone(listed), func(r *leasepb.ReleaseRef) bool { return r.Namespace != namespace }), false
+		return locksIn(namespace, listed), false
 	}
 	if s.liveLease(id) == nil {
 		return nil, false
@@ -240,6 +243,10 @@ func (s *State) locksToRelease(id ID, namespace string, listed []*leasepb.Releas
 		locks = append(locks, &leasepb.ReleaseRef{Namespace: namespace, Lock: p.lock.lock})
 	}
 	return locks, false
+}
+
+func locksIn(namespace string, locks []*leasepb.ReleaseRef) []*leasepb.ReleaseRef {
+	return slices.DeleteFunc(slices.Clone(locks), func(r *leasepb.ReleaseRef) bool { return r.Namespace != namespace })
 }
 
 // intentBlockingPart is intentBlockingRelease for one namespace. l may be nil.

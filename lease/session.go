@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -18,10 +17,6 @@ import (
 
 // SessionFormat is the first format with numbered requests.
 const SessionFormat = 5
-
-// maxRememberedKeys bounds the keys that a group stores. A full table refuses new Idempotency-Keys,
-// and never deletes a key early (R8).
-const maxRememberedKeys = 1_000_000
 
 // KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
 type KeyHash [16]byte
@@ -79,6 +74,10 @@ type keyRecord struct {
 	isRepeated bool
 	// wasReplayed is set if a retry was answered with the grant of an Idempotency-Key (R13).
 	wasReplayed bool
+	// isInSpare is set if the record counts towards the spare, and not the budget for keys (key_budget.go).
+	isInSpare bool
+	// omitsNotHeld is set if there was no room for notHeldLocks. They then follow from the command.
+	omitsNotHeld bool
 
 	// The other fields are only for numbered requests. A withdrawn key has isVoid and waitMillis too (R30).
 	sendCount  uint64 // of the latest send; earlier ones have no effect any more
@@ -94,29 +93,27 @@ type keyRef struct {
 
 func (k *keyRecord) isNumbered() bool { return k.sendCount > 0 }
 
-// lessKeyRecord sorts by home first, so that the keys of a hash range are adjacent.
-func lessKeyRecord(a, b *keyRecord) bool {
-	if a.homeHash != b.homeHash {
-		return a.homeHash < b.homeHash
+func (k *keyRecord) summary() keySummary {
+	extraMillis := k.waitMillis
+	if k.releaseNumber != 0 {
+		extraMillis += maxReleaseTime.Milliseconds()
 	}
-	return bytes.Compare(a.hash[:], b.hash[:]) < 0
+	return keySummary{
+		keyRef: keyRef{homeHash: k.homeHash, hash: k.hash}, isPending: k.isPending, index: k.index,
+		extraMillis: extraMillis, remainingMillis: k.remainingMillis,
+	}
 }
 
-func (k *keyRecord) expiryTimer() TimerChange {
-	retention := KeyRetention + milliseconds(k.waitMillis)
-	if k.releaseNumber != 0 {
-		retention += maxReleaseTime
-	}
+func (k keySummary) expiryTimer() TimerChange {
 	id := TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}
+	retention := KeyRetention + milliseconds(k.extraMillis)
 	return TimerChange{ID: id, Duration: retention, Remaining: milliseconds(k.remainingMillis)}
 }
 
-// keyRecord returns the record of a key, or nil. The same key with another home is a
+// keyRecord returns a copy of the record of a key, or nil. The same key with another home is a
 // different key (R8).
 func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
-	s.scratch.lookupKeys.keyRecord.homeHash, s.scratch.lookupKeys.keyRecord.hash = home, hash
-	k, _ := s.keyRecords.Get(&s.scratch.lookupKeys.keyRecord)
-	return k
+	return s.keyRecords.Get(keyRef{homeHash: home, hash: hash})
 }
 
 // setKeyRecord stores a new record, or one that replaces another.
@@ -124,10 +121,7 @@ func (s *State) setKeyRecord(k *keyRecord) {
 	if !s.followsOldRule(oldKeyRecords) {
 		k.lockEntries = withoutMetadata(k.lockEntries)
 	}
-	if old, replaced := s.keyRecords.Set(k); replaced {
-		s.derived.recordBytes -= old.sizeBytes()
-	}
-	s.derived.recordBytes += k.sizeBytes()
+	s.keyRecords.Set(k)
 }
 
 // withoutMetadata returns the entries without their metadata, which no answer has. Otherwise the
@@ -148,9 +142,10 @@ func withoutMetadata(entries []*lockEntry) []*lockEntry {
 	return entries
 }
 
-func (s *State) deleteKeyRecord(k *keyRecord) {
-	s.derived.recordBytes -= k.sizeBytes()
-	s.keyRecords.Delete(k)
+func (s *State) deleteKeyRecord(k *keyRecord) { s.deleteKey(k.summary()) }
+
+func (s *State) deleteKey(k keySummary) {
+	s.keyRecords.Delete(k.keyRef)
 	if !k.isPending {
 		s.stopTimer(k.expiryTimer())
 	}
@@ -196,12 +191,8 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	first.hash, first.bodyHash = s.keyHashes(first.homeHash, key)
 	k := s.keyRecord(first.homeHash, first.hash)
 	switch {
-	case k == nil && s.keyRecords.Len() >= maxRememberedKeys:
-		return refuseFullKeyTable()
-	case k == nil && isWithdrawal(op):
-		return s.withdrawKey(op.(acquire), first, false)
 	case k == nil:
-		return s.applyAndRemember(op, &first)
+		return s.applyWithNewKey(op, &first)
 	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered():
 		return refuseMismatch()
 	case isWithdrawal(op):
@@ -213,6 +204,22 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	result := s.repeatCommand(op, k)
 	result.Repeated = result.Repeated || !k.isPending && len(result.Grants) > 0 && s.isKeyOfOther(k, first.attemptID)
 	return result
+}
+
+// applyWithNewKey applies a command whose idempotency key is not stored, if there is room for the key.
+func (s *State) applyWithNewKey(op operation, k *keyRecord) *leasepb.Result {
+	if full := s.refuseNewKey(k.replayRule, isWithdrawal(op)); full != nil {
+		return full
+	}
+	if isWithdrawal(op) {
+		return s.withdrawKey(op.(acquire), *k, false)
+	}
+	if force, isForced := op.(forceRelease); isForced && force.endsNothing(s) {
+		if full := s.placeUnreservedKey(k); full != nil {
+			return full
+		}
+	}
+	return s.applyAndRemember(op, k)
 }
 
 // noteSend makes the earlier sends of a command with an Idempotency-Key void, because the key of a
@@ -228,10 +235,6 @@ func (s *State) noteSend(homeHash uint64) bool {
 	}
 	s.voidEarlierSends(&keyRecord{hash: hash, homeHash: homeHash, replayRule: replayAlways, sendCount: request.SendCount})
 	return true
-}
-
-func refuseFullKeyTable() *leasepb.Result {
-	return refuseWith(leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered; try again in two minutes")
 }
 
 func refuseLateSend() *leasepb.Result {
@@ -276,8 +279,9 @@ func (s *State) applyNumbered(cmd *leasepb.Command, op keyedOperation) *leasepb.
 // forgetHeard deletes the outcomes that the process has heard.
 func (s *State) forgetHeard(cmd *leasepb.Command) {
 	for _, heard := range cmd.Heard {
-		if k := s.keyRecord(heard.GetHomeHash(), AttemptID{Boot: cmd.Request.Boot, Number: heard.GetId()}.sessionKey()); k != nil && !k.isPending {
-			s.deleteKeyRecord(k)
+		hash := AttemptID{Boot: cmd.Request.Boot, Number: heard.GetId()}.sessionKey()
+		if k, found := s.keyRecords.Summary(keyRef{homeHash: heard.GetHomeHash(), hash: hash}); found && !k.isPending {
+			s.deleteKey(k)
 		}
 	}
 }
@@ -354,6 +358,11 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	}
 	s.scratch.keyHash = &k.hash
 	result := op.apply(s)
+	if _, isRelease := op.(release); isRelease && s.endedNothing(result) {
+		if full := s.placeUnreservedKey(k); full != nil {
+			return full
+		}
+	}
 	switch result.Code {
 	case leasepb.Code_QUEUED:
 		k.isPending = true
@@ -373,11 +382,12 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	case leasepb.Code_OK:
 		k.cancelled, k.remoteNamespaces, k.isUnfinished = result.Cancelled, result.RemoteNamespaces, result.More
 		k.releaseNumber = result.ReleaseNumber
-		k.notHeldLocks, k.isRepeated = convertAll(result.NotHeld, lockNameOf), result.Repeated && s.remembersRepeated(k)
+		k.isRepeated = result.Repeated && s.remembersRepeated(k)
+		s.noteNotHeld(k, result.NotHeld)
 		if k.replayRule == replayWhileHeld {
-			k.lockEntries = slices.Clone(s.scratch.grantedEntries)
+			k.lockEntries = s.scratch.grantedEntries
 		} else {
-			k.lockEntries = slices.Clone(s.scratch.releasedEntries)
+			k.lockEntries = s.scratch.releasedEntries
 		}
 		s.noteLastToken(k, result)
 		s.rememberKey(k)
@@ -434,7 +444,7 @@ func (s *State) rememberKey(k *keyRecord) {
 	}
 	k.remainingMillis = 0
 	s.setKeyRecord(k)
-	s.startTimer(k.expiryTimer())
+	s.startTimer(k.summary().expiryTimer())
 }
 
 // voidEarlierSends remembers a refusal if an earlier send of the request may still arrive.
@@ -480,7 +490,7 @@ func (s *State) dropPendingKey(ref keyRef) {
 func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 	if k.replayRule == replayAlways {
 		result := resultReleased(k.lockEntries)
-		result.NotHeld = lockRefMessages(k.notHeldLocks)
+		result.NotHeld = lockRefMessages(k.notHeldAmong(s.scratch.command.GetRelease().GetLocks()))
 		result.Cancelled = k.cancelled
 		result.RemoteNamespaces = slices.Clone(k.remoteNamespaces)
 		result.ReleaseNumber = k.releaseNumber
@@ -527,11 +537,11 @@ func (forgetKeys) isLeaderOnly() bool { return true }
 
 func (cmd forgetKeys) apply(s *State) *leasepb.Result {
 	for _, f := range cmd.GetKeys() {
-		k := s.keyRecord(f.HomeHash, KeyHash(f.Hash))
-		if k == nil || k.isPending || k.index != f.Index || !s.OwnsHash(k.homeHash) {
+		k, found := s.keyRecords.Summary(keyRef{homeHash: f.HomeHash, hash: KeyHash(f.Hash)})
+		if !found || k.isPending || k.index != f.Index || !s.OwnsHash(k.homeHash) {
 			continue
 		}
-		s.deleteKeyRecord(k)
+		s.deleteKey(k)
 	}
 	return &leasepb.Result{}
 }

@@ -51,7 +51,7 @@ func TestR27ReleasedLocksDoNotFillTheGroup(t *testing.T) {
 	s.Apply(2, 1, createCommand(id))
 	s.Apply(3, 1, acquireCommand(id, "x", 0))
 	end := &leasepb.Command{Request: &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: id[:]}}}
-	if r := s.Apply(4, 1, end).Result; len(r.Released) != 1 || s.Stats().Bytes != keyRecordBytes {
+	if r := s.Apply(4, 1, end).Result; len(r.Released) != 1 || s.Stats().Bytes != 0 {
 		t.Errorf("%v, and %d bytes are left", r, s.Stats().Bytes)
 	}
 }

@@ -64,7 +64,7 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	codeTree(c, recordRequest, s.queuedRequests, (*queuedRequest).code)
 	codeTree(c, recordTransaction, s.transactions, (*transaction).code)
 	codeTree(c, recordEndedLease, s.endedLeases, (*endedLease).code)
-	codeTree(c, recordKey, s.keyRecords, (*keyRecord).code)
+	s.keyRecords.code(c)
 	codeTree(c, recordLane, s.lanes, (*laneRecord).code)
 }
 
@@ -395,7 +395,7 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
 	if c.format >= GraceFormat {
 		hasCheckpoint := k.remainingMillis > 0
-		c.codeFlags(&k.wasReplayed, &hasCheckpoint)
+		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld)
 		if hasCheckpoint {
 			codeNumber(c, &k.remainingMillis)
 		}

@@ -210,8 +210,10 @@ func TestDecodeContradiction(t *testing.T) {
 }
 
 // keyOf returns a key that is stored in the namespace jobs.
-func keyOf(s *State, name string) *keyRecord {
-	return s.keyRecord(HashNamespace("jobs"), hashText(name))
+func changeKey(s *State, name string, change func(*keyRecord)) {
+	k := s.keyRecord(HashNamespace("jobs"), hashText(name))
+	change(k)
+	s.keyRecords.Set(k)
 }
 
 func intentOf(s *State, namespace, name string) *intent {
@@ -297,15 +299,15 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		"a lease without its home":                func(s *State) { holderOf(s).homeNamespace = "other" },
 		"ranges out of order":                     func(s *State) { s.activeRanges = hashRanges{s.activeRanges[0], s.activeRanges[0]} },
 		"a reversed range":                        func(s *State) { s.activeRanges = append(hashRanges{{2, 1}}, HashRange{3, s.activeRanges[0].Last}) },
-		"a key with an unknown replay rule":       func(s *State) { keyOf(s, "k3").replayRule = 9 },
+		"a key with an unknown replay rule":       func(s *State) { changeKey(s, "k3", func(k *keyRecord) { k.replayRule = 9 }) },
 		"a key of another group":                  func(s *State) { s.activeRanges = hashRanges{{1, 2}} },
-		"a key without an index":                  func(s *State) { keyOf(s, "k1").index = 0 },
-		"a key above the counter":                 func(s *State) { keyOf(s, "k1").index = s.counter + 1 },
-		"a key that granted nothing":              func(s *State) { keyOf(s, "k1").lockEntries = nil },
+		"a key without an index":                  func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.index = 0 }) },
+		"a key above the counter":                 func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.index = s.counter + 1 }) },
+		"a key that granted nothing":              func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.lockEntries = nil }) },
 		"a pending key with a result": func(s *State) {
-			keyOf(s, "k2").index = 1
+			changeKey(s, "k2", func(k *keyRecord) { k.index = 1 })
 		},
-		"a pending key without a request":                 func(s *State) { keyOf(s, "k1").isPending = true },
+		"a pending key without a request":                 func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.isPending = true }) },
 		"intents of a lease":                              func(s *State) { s.liveLease(intentOf(s, "other", "g1").lease).uses.intents++ },
 		"count of remote leases":                          func(s *State) { s.derived.remoteLeaseCount++ },
 		"an additional intent":                            func(s *State) { s.derived.intents.Set(&intent{lockEntry: lockEntry{lock: lockName{"a", "b"}}}) },

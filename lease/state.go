@@ -49,7 +49,7 @@ type replicatedState struct {
 	queuedRequests *btree.BTreeG[*queuedRequest]
 	transactions   *btree.BTreeG[*transaction]
 	endedLeases    *btree.BTreeG[*endedLease]
-	keyRecords     *btree.BTreeG[*keyRecord]
+	keyRecords     *keyTable
 	lanes          *btree.BTreeG[*laneRecord]
 }
 
@@ -88,7 +88,6 @@ type lookupKeys struct {
 	lock          lockRecord
 	lockEntry     lockEntry
 	queuedRequest queuedRequest
-	keyRecord     keyRecord
 	transaction   transaction
 	intent        intent
 	lane          laneRecord
@@ -108,7 +107,7 @@ func New() *State {
 			queuedRequests: newOrderedTree(lessQueuedRequest),
 			transactions:   newOrderedTree(lessTransaction),
 			endedLeases:    newOrderedTree(lessEndedLease),
-			keyRecords:     newOrderedTree(lessKeyRecord),
+			keyRecords:     newKeyTable(),
 			lanes:          newOrderedTree(lessLaneRecord),
 		},
 		derived: newDerivedState(),
@@ -289,6 +288,7 @@ type Stats struct {
 	LockDelays      int   // that run now
 	IdempotencyKeys int   // remembered or pending, with those of numbered requests
 	Bytes           int64 // memory of the records, for which a group has a greatest size
+	KeyBytes        int64 // memory of the keys, which Bytes includes only before format 6
 	// Transactions are those of leases with their home here, EndedLeases are not yet
 	// acknowledged by all groups, and Intents are locks reserved here.
 	Transactions, EndedLeases, Intents int
@@ -318,6 +318,7 @@ func (s *State) Stats() Stats {
 		LockDelays:      s.derived.lockDelays.Len(),
 		IdempotencyKeys: s.keyRecords.Len(),
 		Bytes:           s.stateBytes(),
+		KeyBytes:        s.keyBytesApart(),
 
 		Transactions: s.transactions.Len(), EndedLeases: s.endedLeases.Len(), Intents: s.derived.intents.Len(),
 		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneBytes,

@@ -58,7 +58,9 @@ func (s *State) checkRecords() error {
 	checkAll(s.transactions, c.checkTransaction)
 	checkAll(s.derived.intents, c.checkIntent)
 	checkAll(s.endedLeases, c.checkEndedLease)
-	checkAll(s.keyRecords, c.checkKeyRecord)
+	for k := range s.keyRecords.Scan {
+		c.checkKeyRecord(k)
+	}
 	checkAll(s.lanes, c.checkLane)
 	c.require(c.pendingKeyCount == 0, "%d pending idempotency keys have no request", -c.pendingKeyCount)
 	if len(c.problems) == 0 { // canGrantRequest relies on the rules above

@@ -20,7 +20,7 @@ const (
 	queuedRequestBytes = 250
 	transactionBytes   = 250
 	listItemBytes      = 60
-	keyRecordBytes     = 200
+	oldKeyBytes        = 200 // under oldKeysAmongLocks
 )
 
 // Sizes of records with their strings. A client chooses the names of locks and namespaces, so
@@ -33,12 +33,16 @@ const (
 )
 
 // stateBytes returns the size of the group's records, in O(1). Records that are few or
-// short-lived are not counted.
+// short-lived are not counted, nor are keys, which have their own budget (key_budget.go).
 func (s *State) stateBytes() int64 {
-	if s.followsOldRule(oldGroupSize) {
-		return s.derived.recordBytes
+	size := s.derived.recordBytes
+	if s.followsOldRule(oldKeysAmongLocks) {
+		size += s.keyRecords.oldBytes
 	}
-	return s.derived.recordBytes + lockDelayBytes*int64(s.derived.lockDelays.Len()) + lostLockBytes*int64(s.derived.lostLockCount) +
+	if s.followsOldRule(oldGroupSize) {
+		return size
+	}
+	return size + lockDelayBytes*int64(s.derived.lockDelays.Len()) + lostLockBytes*int64(s.derived.lostLockCount) +
 		namespaceBytes*int64(s.derived.namespaces.Len()) + remoteNamespaceBytes*int64(s.derived.remoteNamespaces.Len())
 }
 
@@ -67,13 +71,6 @@ func (t *transaction) sizeBytes() int64 {
 	return transactionBytes + listItemBytes*int64(len(t.requestedLocks)) + metadataBytes(t.metadata)
 }
 
-func (k *keyRecord) sizeBytes() int64 {
-	if k.isNumbered() {
-		return keyRecordBytes // its locks count while they are held: a release must make room at once
-	}
-	return keyRecordBytes + lockEntryBytes*int64(len(k.lockEntries))
-}
-
 func metadataBytes(pairs []metadataPair) (n int64) {
 	for i := range pairs {
 		n += int64(len(pairs[i].key) + len(pairs[i].value) + listItemBytes)
@@ -87,7 +84,6 @@ func (s *State) computeRecordBytes() (n int64) {
 	s.derived.intents.Scan(func(x *intent) bool { n += x.sizeBytes(); return true })
 	s.queuedRequests.Scan(func(r *queuedRequest) bool { n += r.sizeBytes(); return true })
 	s.transactions.Scan(func(t *transaction) bool { n += t.sizeBytes(); return true })
-	s.keyRecords.Scan(func(k *keyRecord) bool { n += k.sizeBytes(); return true })
 	return n
 }
 
@@ -110,14 +106,22 @@ func (s *State) refuseNewLease(of *leasepb.NewLease) *leasepb.Result {
 	return s.refuseIfFull()
 }
 
+// lockBudget returns the room for leases, locks and waits that the current command allows.
+func (s *State) lockBudget() int64 {
+	if quota := s.scratch.command.GetMaxGroupBytes(); quota > 0 {
+		return min(quota, MaxGroupBytes)
+	}
+	return MaxGroupBytes
+}
+
 // refuseIfFull returns a refusal if the group has reached its greatest size, else nil.
 func (s *State) refuseIfFull() *leasepb.Result {
-	most := int64(MaxGroupBytes)
-	if quota := s.scratch.command.GetMaxGroupBytes(); quota > 0 {
-		most = min(most, quota)
-	}
-	if s.stateBytes() < most || s.followsOldRule(oldUnboundedWork) {
+	most, size := s.lockBudget(), s.stateBytes()
+	if size+s.keyBytesInLockRoom() < most || s.followsOldRule(oldUnboundedWork) {
 		return nil
+	}
+	if size < most {
+		return s.refuseForKeys() // there is no room for the key of another release
 	}
 	if node := s.scratch.command.GetFullNode(); node != "" {
 		const reason = "node %s has reached max-node-bytes; release locks, or raise that limit and restart the node"

@@ -82,7 +82,7 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 			return
 		}
 	}
-	for k := range s.keyRecords.Scan {
+	for k := range s.keyRecords.Summaries {
 		if !k.isPending && !yield(k.expiryTimer()) {
 			return
 		}

@@ -235,7 +235,8 @@ func (c *Core) ServeRequest(from consensus.NodeID, replica func(consensus.GroupI
 	case err != nil:
 		answered(nil, err)
 	case req.GetFullNotice() != nil:
-		c.NoteFullNode(from, req.GetFullNotice().GroupBytes)
+		notice := req.GetFullNotice()
+		c.NoteFullNode(from, routing.GroupLimits{RecordBytes: notice.GroupBytes, KeyBytes: notice.KeyBytes})
 		answered(&shardpb.Adopted{}, nil)
 	case asksAdopted:
 		answered(c.newAdopted(g), nil)

@@ -18,36 +18,53 @@ const (
 	fullWarningInterval = time.Minute
 )
 
-// memoryBudget is Config.MemoryBytes. Four fifths are for records, which only clients can free. The rest is for what
-// a node can drop by itself: a twentieth for logs, and three for events.
+// memoryBudget is Config.MemoryBytes. Four sevenths are for records, which only clients can free, and two for
+// remembered keys. The last one is for what a node can drop by itself: a quarter of it for logs, and the rest for events.
 type memoryBudget int64
 
-func (b memoryBudget) records() int64 { return int64(b) / 5 * 4 }
-func (b memoryBudget) events() int64  { return int64(b) / 20 * 3 }
+func (b memoryBudget) records() int64 { return int64(b) / 7 * 4 }
+func (b memoryBudget) keys() int64    { return int64(b) / 7 * 2 }
+func (b memoryBudget) events() int64  { return int64(b) / 28 * 3 }
 
 // logLimit returns how much of its log each replica may keep in memory.
 func (b memoryBudget) logLimit(replicas int) int64 {
 	if b == 0 {
 		return consensus.MaxLogCacheBytes
 	}
-	return min(int64(b)/20/int64(max(replicas, 1)), consensus.MaxLogCacheBytes)
+	return min(int64(b)/28/int64(max(replicas, 1)), consensus.MaxLogCacheBytes)
 }
 
-// groupLimit returns 0 while groups with records of these sizes have room. Otherwise it returns the size up to which
-// each group may still grow.
+// groupLimits returns the limits for groups with records and keys of these sizes. As within a group, the keys of
+// releases that exceed the part for keys still occupy the room of their locks (R8).
+func (b memoryBudget) groupLimits(records, keys []int64) routing.GroupLimits {
+	return routing.GroupLimits{
+		RecordBytes: groupLimit(b.records(), max(0, sumOf(keys)-b.keys()), records),
+		KeyBytes:    groupLimit(b.keys(), 0, keys),
+	}
+}
+
+func sumOf(sizes []int64) (sum int64) {
+	for _, size := range sizes {
+		sum += size
+	}
+	return sum
+}
+
+// groupLimit returns 0 while groups of these sizes fit into the room, of which some bytes are taken. Otherwise it
+// returns the size up to which each group may still grow.
 //
 // A quarter of the room is reserved in equal shares, so that a few large groups cannot stop the small ones. A group
 // counts with at least its share, and so the sum stays within the budget even if all small groups use theirs.
-func (b memoryBudget) groupLimit(sizes []int64) int64 {
+func groupLimit(room, taken int64, sizes []int64) int64 {
 	if len(sizes) == 0 {
 		return 0
 	}
-	share := max(b.records()/4/int64(len(sizes)), 1)
-	var total int64
+	share := max(room/4/int64(len(sizes)), 1)
+	total := taken
 	for _, size := range sizes {
 		total += max(size, share)
 	}
-	if total < b.records() {
+	if total < room {
 		return 0
 	}
 	return share
@@ -66,25 +83,26 @@ func (b memoryBudget) feedLimit(sizes []int64) int64 {
 	return limit
 }
 
-// replicaSizes returns the bytes of the records and of the events of each replica of a data group.
-func (c *Core) replicaSizes() (records, events []int64) {
+// replicaSizes returns the bytes of the records, the keys and the events of each replica of a data group.
+func (c *Core) replicaSizes() (records, keys, events []int64) {
 	for _, shard := range *c.shards.Load() {
-		records = append(records, shard.Metrics.LatestStats.Load().Bytes)
+		stats := shard.Metrics.LatestStats.Load()
+		records, keys = append(records, stats.Bytes), append(keys, stats.KeyBytes)
 		events = append(events, shard.EventFeed.Bytes())
 	}
-	return records, events
+	return records, keys, events
 }
 
 // MemorySample returns the node's memory budget and its use.
 func (n *Node) MemorySample() metrics.MemorySample {
 	budget, replicas := memoryBudget(n.cfg.MemoryBytes), len(n.raftNode.Groups())
 	sample := metrics.MemorySample{Budget: int64(budget), Logs: int64(replicas) * budget.logLimit(replicas)}
-	records, events := n.core.replicaSizes()
+	records, keys, events := n.core.replicaSizes()
 	for i := range records {
-		sample.Records += records[i]
+		sample.Records += records[i] + keys[i]
 		sample.Events += events[i]
 	}
-	sample.IsFull = budget > 0 && budget.groupLimit(records) > 0
+	sample.IsFull = budget > 0 && budget.groupLimits(records, keys) != routing.GroupLimits{}
 	return sample
 }
 
@@ -92,30 +110,31 @@ func (n *Node) MemorySample() metrics.MemorySample {
 // A follower cannot refuse an entry, so the nodes that create the commands have to lower their quotas.
 func (n *Node) keepMemoryBudget(ctx context.Context) {
 	budget := memoryBudget(n.cfg.MemoryBytes)
-	var announced int64
+	var announced routing.GroupLimits
 	var repeatAt, warnAt time.Duration
 	var openCalls []func()
 	var logLimits map[*consensus.Group]int64
 	for budget > 0 && pause(ctx, nil, memoryCheckInterval) {
 		logLimits = n.limitLogs(budget, logLimits)
-		records, events := n.core.replicaSizes()
+		records, keys, events := n.core.replicaSizes()
 		feedLimit := budget.feedLimit(events)
 		for _, shard := range *n.core.shards.Load() {
 			shard.EventFeed.LimitBytes(feedLimit)
 		}
 
-		limit, now := budget.groupLimit(records), n.core.Now()
-		if limit == announced && (limit == 0 || now < repeatAt) {
+		limits, now := budget.groupLimits(records, keys), n.core.Now()
+		isFull := limits != routing.GroupLimits{}
+		if limits == announced && (!isFull || now < repeatAt) {
 			continue
 		}
 		for _, cancel := range openCalls {
 			cancel()
 		}
-		openCalls = n.announceGroupLimit(limit)
-		announced, repeatAt = limit, now+fullNoticeInterval
-		if limit > 0 && now >= warnAt {
+		openCalls = n.announceGroupLimits(limits)
+		announced, repeatAt = limits, now+fullNoticeInterval
+		if isFull && now >= warnAt {
 			warnAt = now + fullWarningInterval
-			n.cfg.Logger.Warn().Int64("max_node_bytes", int64(budget)).
+			n.cfg.Logger.Warn().Int64("max_node_bytes", int64(budget)).Bool("only_keys", limits.RecordBytes == 0).
 				Msg("this node has reached --max-node-bytes: its larger groups refuse new leases and locks")
 		}
 	}
@@ -134,15 +153,15 @@ func (n *Node) limitLogs(budget memoryBudget, old map[*consensus.Group]int64) ma
 	return limits
 }
 
-// announceGroupLimit sends the result of groupLimit to all nodes, and returns the functions that cancel the calls.
-func (n *Node) announceGroupLimit(limit int64) (cancels []func()) {
-	n.core.NoteFullNode(n.core.Self, limit)
+// announceGroupLimits sends the result of groupLimits to all nodes, and returns the functions that cancel the calls.
+func (n *Node) announceGroupLimits(limits routing.GroupLimits) (cancels []func()) {
+	n.core.NoteFullNode(n.core.Self, limits)
 	t := n.core.Topology()
 	if t == nil {
 		return nil // the first replicas are starting
 	}
 	notice := shardpb.MustMarshal(&shardpb.Request{
-		Ask: &shardpb.Request_FullNotice{FullNotice: &shardpb.FullNotice{GroupBytes: limit}},
+		Ask: &shardpb.Request_FullNotice{FullNotice: &shardpb.FullNotice{GroupBytes: limits.RecordBytes, KeyBytes: limits.KeyBytes}},
 	})
 	for _, node := range t.Nodes {
 		if id := consensus.NodeID(node.Id); id != n.core.Self {

@@ -3,10 +3,12 @@ package sharding
 import (
 	"slices"
 	"testing"
+
+	"lockd/sharding/routing"
 )
 
 func TestGroupLimit(t *testing.T) {
-	const budget = memoryBudget(1500) // 1200 for records
+	const budget = memoryBudget(2100) // 1200 for records
 	for name, tt := range map[string]struct {
 		sizes []int64
 		want  int64
@@ -19,14 +21,31 @@ func TestGroupLimit(t *testing.T) {
 		"thirty equal groups":       {slices.Repeat([]int64{40}, 30), 10},
 		"stored data over it":       {[]int64{5000, 0}, 150},
 	} {
-		if got := budget.groupLimit(tt.sizes); got != tt.want {
+		if got := budget.groupLimits(tt.sizes, nil).RecordBytes; got != tt.want {
 			t.Errorf("%s: %d, want %d", name, got, tt.want)
 		}
 	}
 }
 
+func TestKeysHaveTheirOwnPartOfTheBudget(t *testing.T) {
+	const budget = memoryBudget(2100) // 1200 for records, and 600 for keys
+	for name, tt := range map[string]struct {
+		records, keys int64
+		want          routing.GroupLimits
+	}{
+		"room for both":                   {1199, 599, routing.GroupLimits{}},
+		"full of keys":                    {1199, 600, routing.GroupLimits{KeyBytes: 150}},
+		"full of locks":                   {1200, 599, routing.GroupLimits{RecordBytes: 300}},
+		"releases keep the room of locks": {700, 1100, routing.GroupLimits{RecordBytes: 300, KeyBytes: 150}},
+	} {
+		if got := budget.groupLimits([]int64{tt.records}, []int64{tt.keys}); got != tt.want {
+			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
+		}
+	}
+}
+
 func TestFeedLimit(t *testing.T) {
-	const budget = memoryBudget(2000) // 300 for events
+	const budget = memoryBudget(2800) // 300 for events
 	for name, tt := range map[string]struct {
 		sizes []int64
 		want  int64

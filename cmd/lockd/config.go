@@ -181,11 +181,11 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 			"multiple of --heartbeat")
 	f.Var(&c.SnapshotBytes, "snapshot-after", "`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot")
 	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
-		"maximum memory `size` of a group's leases and locks, at which new ones are refused; 0: 1/16 of the "+
-			"machine's or container's memory")
+		"maximum memory `size` of a group's leases and locks, at which new ones are refused, and separately of its "+
+			"idempotency keys; 0: 1/16 of the machine's or container's memory")
 	f.Var(&c.Quotas.NodeBytes, "max-node-bytes",
-		"maximum memory `size` of the leases, locks, events and cached logs of all replicas on this node, at least "+
-			"1MiB; 0: 5/16 of the machine's or container's memory, or 5 times --max-group-bytes if that is more")
+		"maximum memory `size` of the leases, locks, keys, events and cached logs of all replicas on this node, at "+
+			"least 1MiB; 0: 7/16 of the machine's or container's memory, or 7 times --max-group-bytes if that is more")
 	f.IntVar(&c.Quotas.CallerLeases, "max-caller-leases", c.Quotas.CallerLeases,
 		"maximum `number` of leases per caller name in each group; 0: unlimited")
 	f.IntVar(&c.Quotas.CallerWaits, "max-caller-waits", c.Quotas.CallerWaits,

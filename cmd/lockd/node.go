@@ -156,13 +156,14 @@ func defaultMaxGroupBytes(memory int64) int64 {
 	return min(max(memory/16, minMaxGroupBytes), lease.MaxGroupBytes)
 }
 
-// memoryBudget returns --max-node-bytes or its default, which has room for the records of four full groups, and for
-// events and logs. It grows with --max-group-bytes, so that it does not undercut a limit that the operator has raised.
+// memoryBudget returns --max-node-bytes or its default, which has room for the records of four full groups, for the
+// keys of two, and for events and logs. It grows with --max-group-bytes, so that it does not undercut a limit that the
+// operator has raised.
 func (c Config) memoryBudget(memory int64) int64 {
 	if c.Quotas.NodeBytes != 0 {
 		return int64(c.Quotas.NodeBytes)
 	}
-	return 5 * max(memory/16, int64(c.Quotas.GroupBytes), minMaxGroupBytes)
+	return 7 * max(memory/16, int64(c.Quotas.GroupBytes), minMaxGroupBytes)
 }
 
 func memorySize() int64 { return readMemorySize("/proc/meminfo", "/sys/fs/cgroup/memory.max") }

@@ -46,9 +46,9 @@ func TestDefaultMaxGroupBytes(t *testing.T) {
 
 func TestMemoryBudget(t *testing.T) {
 	for quotas, want := range map[QuotaConfig]int64{
-		{}:                      320 << 20,
-		{GroupBytes: 1 << 20}:   320 << 20,
-		{GroupBytes: 100 << 20}: 500 << 20,
+		{}:                      448 << 20,
+		{GroupBytes: 1 << 20}:   448 << 20,
+		{GroupBytes: 100 << 20}: 700 << 20,
 		{GroupBytes: 100 << 20, NodeBytes: 50 << 20}: 50 << 20,
 	} {
 		if got := (Config{Quotas: quotas}).memoryBudget(1 << 30); got != want {

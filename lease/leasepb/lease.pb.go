@@ -630,6 +630,10 @@ type Command struct {
 	// The name of the node whose memory budget has lowered max_group_bytes. It only changes the
 	// text of a refusal, so replicas that do not know the field decide alike.
 	FullNode string `protobuf:"bytes,9,opt,name=full_node,json=fullNode,proto3" json:"full_node,omitempty"`
+	// The budget for remembered idempotency keys, if it differs from max_group_bytes, and the name
+	// of the node that has lowered it. A release with a key has the quotas too. Since format 6.
+	MaxKeyBytes    int64  `protobuf:"varint,70,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
+	NodeFullOfKeys string `protobuf:"bytes,71,opt,name=node_full_of_keys,json=nodeFullOfKeys,proto3" json:"node_full_of_keys,omitempty"`
 	// For a client's command: its number in the session of the serving process. Without a key,
 	// the group remembers the outcome under it. Since format 5.
 	Request *Attempt `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
@@ -751,6 +755,20 @@ func (x *Command) GetMaxLeasesPerCaller() int64 {
 func (x *Command) GetFullNode() string {
 	if x != nil {
 		return x.FullNode
+	}
+	return ""
+}
+
+func (x *Command) GetMaxKeyBytes() int64 {
+	if x != nil {
+		return x.MaxKeyBytes
+	}
+	return 0
+}
+
+func (x *Command) GetNodeFullOfKeys() string {
+	if x != nil {
+		return x.NodeFullOfKeys
 	}
 	return ""
 }
@@ -6493,7 +6511,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xeb\x13\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xba\x14\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -6502,7 +6520,9 @@ const file_lease_proto_rawDesc = "" +
 	"\x06format\x18\x04 \x01(\x04R\x06format\x12&\n" +
 	"\x0fmax_group_bytes\x18\x05 \x01(\x03R\rmaxGroupBytes\x121\n" +
 	"\x15max_leases_per_caller\x18\x06 \x01(\x03R\x12maxLeasesPerCaller\x12\x1b\n" +
-	"\tfull_node\x18\t \x01(\tR\bfullNode\x121\n" +
+	"\tfull_node\x18\t \x01(\tR\bfullNode\x12\"\n" +
+	"\rmax_key_bytes\x18F \x01(\x03R\vmaxKeyBytes\x12)\n" +
+	"\x11node_full_of_keys\x18G \x01(\tR\x0enodeFullOfKeys\x121\n" +
 	"\arequest\x18\a \x01(\v2\x17.lockd.lease.v1.AttemptR\arequest\x122\n" +
 	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12V\n" +
 	"\x14claim_initial_ranges\x18\n" +

@@ -49,7 +49,8 @@ func (l *shardLeader) checkInvariants() error {
 	needed := newTimers(l.now, l.shard.State.Timers)
 	if err := cmp.Or(
 		checkTimers(&l.timers.leaseTimers, &needed.leaseTimers), checkTimers(&l.timers.waitTimers, &needed.waitTimers),
-		checkTimers(&l.timers.lockDelayTimers, &needed.lockDelayTimers), checkTimers(&l.timers.keyTimers, &needed.keyTimers),
+		checkTimers(&l.timers.lockDelayTimers, &needed.lockDelayTimers),
+		checkTimers(l.timers.allKeyTimers(), needed.allKeyTimers()),
 		checkTimers(&l.timers.laneTimers, &needed.laneTimers),
 	); err != nil {
 		return err

@@ -51,6 +51,7 @@ func (c *leaderCheckpoints) queueKeys() {
 	if l.shard.State.Format() < lease.KeyCheckpointFormat {
 		return
 	}
+	l.timers.promoteKeys(l.now+lease.KeyRetention-maxRepeatedTime, maxKeyCheckpoints)
 	for _, tm := range l.timers.keyTimers.heap {
 		if len(c.dueKeys) < maxKeyCheckpoints && l.now-tm.checkpointedAt >= maxRepeatedTime {
 			c.dueKeys = append(c.dueKeys, tm)

@@ -337,6 +337,7 @@ func (l *shardLeader) endLockDelays() {
 
 // forgetKeys deletes idempotency keys after their retention time (R8).
 func (l *shardLeader) forgetKeys() {
+	l.timers.promoteKeys(l.now, (maxForgets-l.openEntries.forgets)*forgetBatch)
 	proposeExpired(l, &l.timers.keyTimers, &l.openEntries.forgets, maxForgets, forgetBatch, func(fired []*leaderTimer[idempotencyKey]) *leasepb.Command {
 		forget := &leasepb.ForgetKeys{}
 		for _, tm := range fired {
@@ -377,7 +378,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 		at = consensus.EarlierTime(at, l.timers.lockDelayTimers.firstCheckAt())
 	}
 	if l.openEntries.forgets < maxForgets {
-		at = consensus.EarlierTime(at, l.timers.keyTimers.firstCheckAt())
+		at = consensus.EarlierTime(at, l.timers.firstKeyCheckAt())
 	}
 	if l.openEntries.laneForgets < maxForgets {
 		at = consensus.EarlierTime(at, l.timers.laneTimers.firstCheckAt())

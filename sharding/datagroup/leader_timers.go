@@ -35,6 +35,8 @@ type leaderTimers struct {
 	lockDelayTimers timerHeap[lockDelayID]
 	keyTimers       timerHeap[idempotencyKey]
 	laneTimers      timerHeap[laneUse]
+	// keyQueue has the timers of keys that are not in keyTimers.
+	keyQueue keyTimerQueue
 	// promiseTimers fire when the promise of a lease is due for a checkpoint (leader_promises.go).
 	promiseTimers timerHeap[lease.ID]
 }
@@ -59,6 +61,7 @@ type lockDelayID struct {
 func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers {
 	t := &leaderTimers{}
 	t.leaseTimers.usesCheckpoints, t.lockDelayTimers.usesCheckpoints = true, true
+	var plainKeys []idempotencyKey
 	for c := range all {
 		switch id := c.ID; id.Kind {
 		case lease.TimerLease:
@@ -69,7 +72,11 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 		case lease.TimerLockDelay:
 			t.lockDelayTimers.appendTimer(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
 		case lease.TimerIdempotencyKey:
-			t.keyTimers.appendTimer(now, idempotencyKey{id.HomeHash, id.Key, id.Number}, c)
+			if hasPlainRetention(c) {
+				plainKeys = append(plainKeys, timerKey(id))
+			} else {
+				t.keyTimers.appendTimer(now, timerKey(id), c)
+			}
 		case lease.TimerLane:
 			t.laneTimers.appendTimer(now, laneUse{id.Key, id.Number}, c)
 		}
@@ -78,6 +85,7 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 	heap.Init(&t.waitTimers)
 	heap.Init(&t.lockDelayTimers)
 	heap.Init(&t.keyTimers)
+	t.startKeys(now, plainKeys)
 	heap.Init(&t.laneTimers)
 	return t
 }
@@ -105,7 +113,7 @@ func (t *leaderTimers) applyChange(now time.Duration, c lease.TimerChange) {
 	case lease.TimerLockDelay:
 		t.lockDelayTimers.applyChange(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
 	case lease.TimerIdempotencyKey:
-		t.keyTimers.applyChange(now, idempotencyKey{id.HomeHash, id.Key, id.Number}, c)
+		t.applyKeyChange(now, c)
 	case lease.TimerLane:
 		t.laneTimers.applyChange(now, laneUse{id.Key, id.Number}, c)
 	}

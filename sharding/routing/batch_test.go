@@ -415,7 +415,7 @@ func TestEntriesOfABatchCarryTheQuotas(t *testing.T) {
 	r.changeTopology(func(t *Topology) {
 		t.DataGroups = []*shardpb.Group{{Group: 1, Replicas: []uint64{1}}, {Group: 2, Replicas: []uint64{2}}}
 	})
-	r.NoteFullNode(2, 300)
+	r.NoteFullNode(2, GroupLimits{RecordBytes: 300})
 	_, requests := r.start(batchOf("+a", "+b"))
 	for i, want := range []int64{1000, 300} {
 		if cmd := r.send(requests[i]); cmd.MaxGroupBytes != want || cmd.MaxLeasesPerCaller != 5 {

@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"cmp"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -21,23 +22,28 @@ type fullNodes struct {
 	notices atomic.Pointer[map[consensus.NodeID]fullNotice] // the map is replaced, never changed; nil if empty
 }
 
-type fullNotice struct {
-	groupBytes int64
-	expiresAt  time.Duration
+// GroupLimits are the sizes up to which each group with a replica on a full node may grow. 0 means that the node has room.
+type GroupLimits struct {
+	RecordBytes int64 // of leases, locks and waits
+	KeyBytes    int64 // of remembered idempotency keys
 }
 
-// NoteFullNode records that the groups with a replica on a node may grow only up to groupBytes each. With 0, the node
-// has room again.
-func (c *Requests) NoteFullNode(node consensus.NodeID, groupBytes int64) {
+type fullNotice struct {
+	GroupLimits
+	expiresAt time.Duration
+}
+
+// NoteFullNode records the limits of the groups with a replica on a node.
+func (c *Requests) NoteFullNode(node consensus.NodeID, limits GroupLimits) {
 	c.fullNodes.mu.Lock()
 	defer c.fullNodes.mu.Unlock()
 	now, notices := c.Now(), make(map[consensus.NodeID]fullNotice)
 	if old := c.fullNodes.notices.Load(); old != nil {
 		maps.Copy(notices, *old)
 	}
-	notices[node] = fullNotice{groupBytes: groupBytes, expiresAt: now + FullNoticeLifetime}
+	notices[node] = fullNotice{GroupLimits: limits, expiresAt: now + FullNoticeLifetime}
 	maps.DeleteFunc(notices, func(_ consensus.NodeID, n fullNotice) bool {
-		return n.groupBytes <= 0 || n.expiresAt <= now
+		return n.GroupLimits == GroupLimits{} || n.expiresAt <= now
 	})
 	if len(notices) == 0 {
 		c.fullNodes.notices.Store(nil)
@@ -54,19 +60,35 @@ func (c *Requests) lowerQuotaForFullNodes(cmd *leasepb.Command) {
 		return
 	}
 	now := c.Now()
+	cmd.MaxKeyBytes = cmp.Or(cmd.MaxGroupBytes, lease.MaxGroupBytes) // it would otherwise sink with MaxGroupBytes
 	for _, hash := range growingHashes(cmd) {
 		for _, id := range t.Group(t.Ring.GroupForHash(hash)).GetReplicas() {
 			node := consensus.NodeID(id)
 			notice := (*notices)[node]
-			if now < notice.expiresAt && (cmd.MaxGroupBytes == 0 || notice.groupBytes < cmd.MaxGroupBytes) {
-				cmd.MaxGroupBytes, cmd.FullNode = notice.groupBytes, t.NodeName(node)
+			if now >= notice.expiresAt {
+				continue
+			}
+			if notice.RecordBytes > 0 && (cmd.MaxGroupBytes == 0 || notice.RecordBytes < cmd.MaxGroupBytes) {
+				cmd.MaxGroupBytes, cmd.FullNode = notice.RecordBytes, t.NodeName(node)
+			}
+			if notice.KeyBytes > 0 && notice.KeyBytes < cmd.MaxKeyBytes {
+				cmd.MaxKeyBytes, cmd.NodeFullOfKeys = notice.KeyBytes, t.NodeName(node)
 			}
 		}
 	}
 }
 
-// growingHashes returns the hashes of the namespaces in which a command with quotas creates records.
+// growingHashes returns the hashes of the namespaces in which a command creates records that have no room reserved.
 func growingHashes(cmd *leasepb.Command) (hashes []uint64) {
+	if force := cmd.GetForceRelease(); force != nil {
+		return []uint64{lease.HashNamespace(force.GetLock().GetNamespace())}
+	}
+	if release := cmd.GetRelease(); release != nil {
+		for _, namespace := range release.Namespaces {
+			hashes = append(hashes, lease.HashNamespace(namespace))
+		}
+		return append(hashes, lease.IDFromBytes(release.Lease).HomeHash())
+	}
 	if create := cmd.GetCreateLease(); create != nil {
 		return []uint64{lease.HashNamespace(create.Namespace)}
 	}

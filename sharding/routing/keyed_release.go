@@ -55,9 +55,11 @@ func (j *keyedRelease) buildRequest(now time.Duration, t Target) Question {
 		return j.withoutSteps.buildRequest(now, t)
 	}
 	if j.current == nil {
-		j.current = newCommand(j.requests, &leasepb.Command{
+		cmd := &leasepb.Command{
 			AtUnixMs: j.cmd.AtUnixMs, Format: lease.ReleaseStepsFormat, Key: j.cmd.Key, Op: &leasepb.Command_Release{Release: j.step},
-		}, now)
+		}
+		j.requests.AddQuotas(cmd)
+		j.current = newCommand(j.requests, cmd, now)
 	}
 	return j.current.buildRequest(now, t)
 }

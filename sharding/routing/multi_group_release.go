@@ -102,6 +102,7 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 	cmd := &leasepb.Command{AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Op: &leasepb.Command_Release{Release: part}}
 	if !part.Withdraw || j.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(j.cmd.Key)
+		j.requests.AddQuotas(cmd)
 	}
 	if part.WasWithdrawn {
 		cmd.Format = lease.ReleaseStepsFormat

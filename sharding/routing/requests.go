@@ -244,6 +244,11 @@ func (c *Requests) AddQuotas(cmd *leasepb.Command) {
 	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare, *leasepb.Command_Batch:
 		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = c.Quotas.GroupBytes, c.Quotas.LeasesPerCaller
 		c.lowerQuotaForFullNodes(cmd)
+	case *leasepb.Command_Release, *leasepb.Command_ForceRelease:
+		if cmd.Key != nil { // a release that ends nothing needs room for its key (R8)
+			cmd.MaxGroupBytes = c.Quotas.GroupBytes
+			c.lowerQuotaForFullNodes(cmd)
+		}
 	}
 }
 

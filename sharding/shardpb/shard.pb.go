@@ -1123,7 +1123,9 @@ func (x *IdleLeasesQuery) GetLeases() []*leasepb.EmptyRemoteLease {
 type FullNotice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to which size each group with a replica on the sender may grow. 0: it has room again.
-	GroupBytes    int64 `protobuf:"varint,1,opt,name=group_bytes,json=groupBytes,proto3" json:"group_bytes,omitempty"`
+	GroupBytes int64 `protobuf:"varint,1,opt,name=group_bytes,json=groupBytes,proto3" json:"group_bytes,omitempty"`
+	// The same for the remembered idempotency keys of each group.
+	KeyBytes      int64 `protobuf:"varint,2,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1161,6 +1163,13 @@ func (*FullNotice) Descriptor() ([]byte, []int) {
 func (x *FullNotice) GetGroupBytes() int64 {
 	if x != nil {
 		return x.GroupBytes
+	}
+	return 0
+}
+
+func (x *FullNotice) GetKeyBytes() int64 {
+	if x != nil {
+		return x.KeyBytes
 	}
 	return 0
 }
@@ -7478,11 +7487,12 @@ const file_shard_proto_rawDesc = "" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"K\n" +
 	"\x0fIdleLeasesQuery\x128\n" +
-	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"-\n" +
+	"\x06leases\x18\x01 \x03(\v2 .lockd.lease.v1.EmptyRemoteLeaseR\x06leases\"J\n" +
 	"\n" +
 	"FullNotice\x12\x1f\n" +
 	"\vgroup_bytes\x18\x01 \x01(\x03R\n" +
-	"groupBytes\"\x0e\n" +
+	"groupBytes\x12\x1b\n" +
+	"\tkey_bytes\x18\x02 \x01(\x03R\bkeyBytes\"\x0e\n" +
 	"\fAdoptedQuery\"7\n" +
 	"\aAdopted\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +

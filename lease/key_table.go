@@ -1,0 +1,251 @@
+package lease
+
+import (
+	"bytes"
+	"iter"
+	"slices"
+
+	"github.com/tidwall/btree"
+)
+
+// keyTable stores the keyRecords of a group, in order of home and hash, so that the keys of a hash range are adjacent.
+//
+// Each lock cycle leaves two records for KeyRetention, and hardly any is read again. The table therefore packs a record
+// into one string, which needs a third of the memory and has no pointers for the garbage collector to follow. Every
+// record that the table returns is a new copy. The packing never leaves the process, and is not part of a format.
+type keyTable struct {
+	tree *btree.BTreeG[packedKey]
+	keySizes
+	// codec lends its buffer to Get and Set. Scans have their own, because several goroutines may scan a frozen range.
+	codec snapshotCodec
+}
+
+// packedKey is a keyRecord in a keyTable.
+type packedKey struct {
+	keyRef
+	// fields are the keySizes of the record, its own fields, and then its lock entries.
+	fields string
+}
+
+func newKeyTable() *keyTable {
+	return &keyTable{tree: newOrderedTree(func(a, b packedKey) bool {
+		if a.homeHash != b.homeHash {
+			return a.homeHash < b.homeHash
+		}
+		return bytes.Compare(a.hash[:], b.hash[:]) < 0
+	})}
+}
+
+// Len returns the number of records.
+func (t *keyTable) Len() int { return t.tree.Len() }
+
+// Copy returns an independent table, in O(1).
+func (t *keyTable) Copy() *keyTable { return &keyTable{tree: t.tree.Copy(), keySizes: t.keySizes} }
+
+// Get returns a record, or nil.
+func (t *keyTable) Get(ref keyRef) *keyRecord {
+	p, found := t.tree.Get(packedKey{keyRef: ref})
+	if !found {
+		return nil
+	}
+	return p.unpack(&t.codec)
+}
+
+// Summary returns the summary of a record, at a cost that does not depend on its locks.
+func (t *keyTable) Summary(ref keyRef) (summary keySummary, found bool) {
+	p, found := t.tree.Get(packedKey{keyRef: ref})
+	if !found {
+		return keySummary{}, false
+	}
+	return p.summary(&t.codec), true
+}
+
+// Set stores a record, and reports whether it has replaced another.
+func (t *keyTable) Set(k *keyRecord) (replaced bool) {
+	return t.store(t.tree.Set, packKey(k, &t.codec))
+}
+
+// Load is Set, but faster for records that come in order.
+func (t *keyTable) Load(k *keyRecord) (replaced bool) {
+	return t.store(t.tree.Load, packKey(k, &t.codec))
+}
+
+func (t *keyTable) store(insert func(packedKey) (packedKey, bool), p packedKey) bool {
+	t.add(p.sizes(&t.codec), indexed)
+	old, replaced := insert(p)
+	if replaced {
+		t.add(old.sizes(&t.codec), unindexed)
+	}
+	return replaced
+}
+
+// Delete removes a record if it exists.
+func (t *keyTable) Delete(ref keyRef) {
+	if old, found := t.tree.Delete(packedKey{keyRef: ref}); found {
+		t.add(old.sizes(&t.codec), unindexed)
+	}
+}
+
+// Scan yields all records.
+func (t *keyTable) Scan(yield func(*keyRecord) bool) {
+	var c snapshotCodec
+	t.tree.Scan(func(p packedKey) bool { return yield(p.unpack(&c)) })
+}
+
+// Summaries yields the summaries of all records.
+func (t *keyTable) Summaries(yield func(keySummary) bool) {
+	var c snapshotCodec
+	t.tree.Scan(func(p packedKey) bool { return yield(p.summary(&c)) })
+}
+
+// packedIn yields the records that have their home in the ranges.
+func (t *keyTable) packedIn(in hashRanges) iter.Seq[packedKey] {
+	firstAt := func(hash uint64) packedKey { return packedKey{keyRef: keyRef{homeHash: hash}} }
+	return itemsIn(t.tree, in, firstAt, func(p packedKey) uint64 { return p.homeHash })
+}
+
+// moveTo moves the records that have their home in the ranges to another table.
+func (t *keyTable) moveTo(to *keyTable, in hashRanges) {
+	for _, p := range slices.Collect(t.packedIn(in)) {
+		t.Delete(p.keyRef)
+		to.store(to.tree.Load, p)
+	}
+}
+
+// addAll copies the records of another table.
+func (t *keyTable) addAll(from *keyTable) {
+	for p := range from.tree.Scan {
+		t.store(t.tree.Set, p)
+	}
+}
+
+// keySummary is what timers and their entries need to know of a record.
+type keySummary struct {
+	keyRef
+	isPending bool
+	index     uint64
+	// extraMillis is how much longer than KeyRetention the record is kept.
+	extraMillis, remainingMillis int64
+}
+
+// maxPackedSummary bounds the bytes of the sizes and the summary at the start of a packedKey.
+const maxPackedSummary = 64
+
+func (k *keySummary) code(c *snapshotCodec) {
+	c.codeFlags(&k.isPending)
+	codeNumber(c, &k.index)
+	codeNumber(c, &k.extraMillis)
+	codeNumber(c, &k.remainingMillis)
+}
+
+func (z *keySizes) code(c *snapshotCodec) {
+	codeNumber(c, &z.bytes)
+	codeNumber(c, &z.spareBytes)
+	codeNumber(c, &z.oldBytes)
+}
+
+func packKey(k *keyRecord, c *snapshotCodec) packedKey {
+	c.isReading, c.format, c.fields = false, Format, c.readBuffer[:0]
+	sizes, summary := k.sizes(), k.summary()
+	sizes.code(c)
+	summary.code(c)
+	k.codePacked(c)
+	c.readBuffer = c.fields
+	return packedKey{keyRef: summary.keyRef, fields: string(c.fields)}
+}
+
+// beginReading makes the codec read up to length bytes of the record.
+func (p packedKey) beginReading(c *snapshotCodec, length int) (sizes keySizes) {
+	c.readBuffer = append(c.readBuffer[:0], p.fields[:min(length, len(p.fields))]...)
+	c.isReading, c.format, c.fields = true, Format, c.readBuffer
+	sizes.code(c)
+	return sizes
+}
+
+func (p packedKey) sizes(c *snapshotCodec) keySizes { return p.beginReading(c, maxPackedSummary) }
+
+func (p packedKey) summary(c *snapshotCodec) keySummary {
+	p.beginReading(c, maxPackedSummary)
+	summary := keySummary{keyRef: p.keyRef}
+	summary.code(c)
+	return summary
+}
+
+func (p packedKey) unpack(c *snapshotCodec) *keyRecord {
+	p.beginReading(c, len(p.fields))
+	var summary keySummary
+	summary.code(c)
+	k := &keyRecord{
+		homeHash: p.homeHash, hash: p.hash,
+		isPending: summary.isPending, index: summary.index, remainingMillis: summary.remainingMillis,
+	}
+	if k.codePacked(c); c.err != nil {
+		panic("lease: unpack idempotency key: " + c.err.Error())
+	}
+	return k
+}
+
+// codePacked writes or reads the fields that the summary lacks.
+func (k *keyRecord) codePacked(c *snapshotCodec) {
+	hasRareFields := k.lastToken != 0 || k.releaseNumber != 0 || k.sendCount != 0 || k.waitMillis != 0 ||
+		len(k.notHeldLocks) > 0 || len(k.remoteNamespaces) > 0
+	c.codeFlags(
+		&k.cancelled, &k.isUnfinished, &k.isVoid, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &hasRareFields,
+	)
+	codeNumber(c, &k.replayRule)
+	c.codeBytes(k.bodyHash[:])
+	c.codeBytes(k.lease[:])
+	codeNumber(c, &k.attemptID.Boot)
+	codeNumber(c, &k.attemptID.Number)
+	if hasRareFields {
+		codeNumber(c, &k.lastToken)
+		codeNumber(c, &k.releaseNumber)
+		codeNumber(c, &k.sendCount)
+		codeNumber(c, &k.waitMillis)
+		codeList(c, &k.notHeldLocks, (*lockName).codePacked)
+		codeList(c, &k.remoteNamespaces, func(namespace *string, c *snapshotCodec) { c.codeText(namespace) })
+	}
+	codeList(c, &k.lockEntries, func(p **lockEntry, c *snapshotCodec) { allocated(c, p).codePacked(c, k.lease) })
+}
+
+func (n *lockName) codePacked(c *snapshotCodec) {
+	c.codeText(&n.namespace)
+	c.codeText(&n.lock)
+}
+
+// codePacked leaves out the lease if it is that of the key, as it is except after a forced release.
+func (p *lockEntry) codePacked(c *snapshotCodec, leaseOfKey ID) {
+	hasOtherLease := p.lease != leaseOfKey
+	if c.codeFlags(&hasOtherLease); hasOtherLease {
+		c.codeBytes(p.lease[:])
+	} else if c.isReading {
+		p.lease = leaseOfKey
+	}
+	p.lock.codePacked(c)
+	codeNumber(c, &p.mode)
+	codeNumber(c, &p.permits)
+	codeNumber(c, &p.permitLimit)
+	codeNumber(c, &p.token)
+	c.codeText(&p.owner)
+	codeSigned(c, &p.grantedAtMillis)
+	codeList(c, &p.metadata, (*metadataPair).code)
+}
+
+// code writes the records to a snapshot, or reads them into the table.
+func (t *keyTable) code(c *snapshotCodec) {
+	if !c.isReading {
+		for k := range t.Scan {
+			if !c.hasRecord(recordKey, true) {
+				break // the writer has failed
+			}
+			k.code(c)
+		}
+		return
+	}
+	for c.hasRecord(recordKey, false) {
+		var k keyRecord
+		if k.code(c); t.Load(&k) {
+			c.failCorrupt("a record of kind %d comes twice", recordKey)
+		}
+	}
+}
