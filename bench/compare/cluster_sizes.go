@@ -39,8 +39,7 @@ const (
 
 func startClusterSizes(h *harness, o options) (all []measuredServer) {
 	for _, size := range clusterSizes {
-		s := startCluster(h, o.nodes, "--groups", fmt.Sprint(size.groups))
-		s.name = size.name
+		s := startCluster(h, o, size.name, o.lockd, "--groups", fmt.Sprint(size.groups))
 		h.check(holdLocks("http://"+s.addrs[0], size.heldLocks))
 		if size.waitersEachGroup > 0 {
 			queueWaiters(h, s.addrs, size)

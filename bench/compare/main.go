@@ -1,23 +1,25 @@
-// Command compare measures a cluster of lockd beside a server without any logic
-// (internal/testing/noop), and beside etcd, on the same machine. It prints the table of
-// docs/performance.md, between the same markers as on that page. The ratios are similar on
-// all machines, unlike absolute values.
+// Command compare measures a cluster of lockd through the Go client, beside etcd, Redis and an older lockd on the same
+// machine. It prints the table of docs/performance.md, between the same markers as on that page. That page also
+// describes the method.
 //
-//	go run ./bench/compare --etcd PATH
+//	go run ./bench/compare --etcd PATH --baseline PATH
 //
-// The command builds lockd and starts the servers with data in a temporary directory. It
-// measures them in turn, in several rounds, and prints the medians. The servers that are
-// not measured are idle. The command also compares workloads of lockd with each other, such
-// as multi-locks with single locks, and clusters of different sizes. Below the page's part, it
-// checks the ratios against performanceGoals, which are for developers only.
+// The command builds lockd and starts the servers with data in a temporary directory. It measures them in turn, in
+// several rounds, and prints the medians. The servers that are not measured are idle. Below the page's part, it checks
+// the results against the goals in performance_goals.go, which are for developers only.
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
+	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -25,68 +27,119 @@ import (
 )
 
 type options struct {
-	nodes, rounds    int
-	duration, warmup time.Duration
-	onlyMeasurements string
-	workDir          string
-	etcd             string // path of the binary
+	nodes, rounds, namespaces        int
+	duration, warmup, memoryDuration time.Duration
+	onlyMeasurements                 string
+	minimalClient                    bool
+	workDir, profileDir              string
+	lockd, baseline, etcd, redis     string // paths of binaries
+	scale                            scaleOptions
+
+	round int // the current one, from 0
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	var o options
+	o := parseFlags()
+	h := &harness{workDir: o.workDir}
+	h.check(o.validate())
+	compareServers(ctx, h, o)
+	h.cleanUp(0)
+	if h.failed {
+		os.Exit(1)
+	}
+}
+
+func parseFlags() (o options) {
 	flag.IntVar(&o.nodes, "nodes", 3, "`number` of nodes of each cluster")
 	flag.IntVar(&o.rounds, "rounds", 3, "`number` of rounds; medians are printed")
-	flag.DurationVar(&o.duration, "duration", 4*time.Second, "`time` measured each time")
-	flag.DurationVar(&o.warmup, "warmup", time.Second, "`time` of warm-up before each measurement")
-	flag.StringVar(&o.onlyMeasurements, "only", "", "`list` of measurements, such as pair/256,sizes/64; default: all")
+	flag.IntVar(&o.namespaces, "namespaces", 64, "`number` of namespaces; 0: one for each goroutine")
+	flag.DurationVar(&o.duration, "duration", 2*time.Second, "`time` measured each time")
+	flag.DurationVar(&o.warmup, "warmup", 500*time.Millisecond, "`time` of warm-up before each measurement")
+	flag.StringVar(&o.onlyMeasurements, "only", "",
+		"`list` of measurements, such as pair/256,contend,memory,scale; default: all but memory and scale")
+	flag.BoolVar(&o.minimalClient, "minimal-client", false,
+		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
-	flag.StringVar(&o.etcd, "etcd", "", "`path` of etcd's binary; default: etcd is not measured")
+	flag.StringVar(&o.profileDir, "profiles", "", "`directory` for CPU profiles of lockd's nodes and client")
+	flag.StringVar(&o.lockd, "lockd", "", "`path` of the binary of the measured nodes; default: built from this tree")
+	flag.StringVar(&o.baseline, "baseline", "", "`path` of an older lockd, whose nodes are measured with this client")
+	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
+	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
+	flag.DurationVar(&o.memoryDuration, "memory-duration", 10*time.Minute, "`time` of the measurement memory")
+	flag.Float64Var(&o.scale.share, "scale-share", 0.12, "`share` of a core for each node of the measurement scale")
+	flag.DurationVar(&o.scale.period, "scale-period", 10*time.Millisecond, "`time` in which a node gets its share")
+	flag.IntVar(&o.scale.groups, "scale-groups", 9, "`number` of data groups of both clusters of scale")
+	flag.IntVar(&o.scale.goroutines, "scale-goroutines", 2048, "`number` of goroutines of scale")
+	flag.IntVar(&o.scale.namespaces, "scale-namespaces", 1024, "`number` of namespaces of scale")
 	flag.Parse()
-	h := &harness{workDir: o.workDir}
-	defer h.cleanUp(0)
-	compareServers(ctx, h, o)
+	return o
+}
+
+// installed returns the path of a program, or "" if there is none.
+func installed(name string) string {
+	path, err := exec.LookPath(name)
+	if err != nil {
+		return ""
+	}
+	return path
+}
+
+func (o options) validate() error {
+	switch {
+	case o.rounds < 1 || o.nodes < 1 || o.scale.groups < 1 || o.scale.goroutines < 1:
+		return errors.New("--rounds, --nodes, --scale-groups and --scale-goroutines must be at least 1")
+	case o.memoryDuration < time.Second:
+		return errors.New("--memory-duration must be at least 1s")
+	case o.scale.quota() < time.Millisecond:
+		return errors.New("--scale-share of --scale-period must be at least 1ms, the kernel's smallest quota")
+	case o.profileDir != "" && o.lockd != "":
+		return errors.New("--profiles builds its own nodes, so it cannot be combined with --lockd")
+	}
+	return nil
 }
 
 func compareServers(ctx context.Context, h *harness, o options) {
-	todo, err := selectMeasurements(o.onlyMeasurements)
+	selected, err := selectMeasurements(o)
 	h.check(err)
 	if h.workDir == "" {
 		h.workDir = h.TempDir()
 		h.Cleanup(func() { os.RemoveAll(h.workDir) })
 	}
+	h.workDir, err = filepath.Abs(h.workDir) // for Docker's volumes
+	h.check(err)
 	h.Cleanup(func() { h.check(proc.RemoveBinary()) })
-	var besideOthers, bySize []measurement
-	for _, m := range todo {
-		if m.comparesSizes() {
-			bySize = append(bySize, m)
-		} else {
-			besideOthers = append(besideOthers, m)
+	if o.profileDir != "" {
+		h.check(os.MkdirAll(o.profileDir, 0o755))
+		o.lockd = buildWithProfiler(h)
+	}
+	o.lockd = cmp.Or(o.lockd, proc.BuildBinary(h))
+	var todo []measurement
+	var results []measurementResult
+	for stage := range stageCount {
+		inStage := slices.DeleteFunc(slices.Clone(selected), func(m measurement) bool { return m.stage() != stage })
+		if len(inStage) > 0 {
+			todo, results = append(todo, inStage...), append(results, measureRounds(ctx, h, o, inStage)...)
 		}
 	}
-	results := measureRounds(ctx, h, o, startServers, besideOthers)
-	results = append(results, measureRounds(ctx, h, o, startClusterSizes, bySize)...)
-	todo = append(besideOthers, bySize...)
-	h.check(writeReport(os.Stdout, todo, results))
+	h.check(writeReport(os.Stdout, o, todo, results))
 }
 
-// measureRounds starts servers, measures all of todo in each round, and ends the servers.
-func measureRounds(ctx context.Context, h *harness, o options, start func(*harness, options) []measuredServer, todo []measurement) []measurementResult {
-	if len(todo) == 0 {
-		return nil
-	}
+// measureRounds starts the servers of one stage, measures all of todo in each round, and stops the servers.
+func measureRounds(ctx context.Context, h *harness, o options, todo []measurement) []measurementResult {
 	results := make([]measurementResult, len(todo))
 	defer h.cleanUp(len(h.cleanups))
-	servers := start(h, o)
-	for round := range o.rounds {
+	servers := startServers(h, o, todo)
+	if todo[0].stage() == memoryStage {
+		o.rounds = 1
+	}
+	for o.round = 0; o.round < o.rounds; o.round++ {
 		for i, m := range todo {
-			fmt.Fprintf(os.Stderr, "round %d of %d: %v\n", round+1, o.rounds, m)
-			if results[i] == nil {
-				results[i] = measurementResult{}
-			}
+			fmt.Fprintf(os.Stderr, "round %d of %d: %v\n", o.round+1, o.rounds, m)
 			results[i].measureRound(ctx, h, o, m, servers)
 		}
+		slices.Reverse(servers) // so that no server always follows the same one
 	}
 	return results
 }

@@ -2,7 +2,7 @@ package main
 
 import (
 	"bytes"
-	"slices"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -30,16 +30,16 @@ func TestMedians(t *testing.T) {
 
 func TestResultsAreMarkdown(t *testing.T) {
 	var out bytes.Buffer
-	err := writeResults(&out, []measurement{newMeasurement("pair", 1)}, []measurementResult{{
+	err := writeResults(&out, []measurement{newMeasurement("pair", 1, true)}, []measurementResult{{reports: map[string][][]*load.Report{
 		noopName:  {{report(1000, 2)}},
 		lockdName: {{report(450, 7)}, {report(400, 8)}},
-	}})
+	}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"| `pair/1` | no-op | 1000 | 1.00 | 2.00 | 60 | 3.0 | 40 |",
-		"| `pair/1` | lockd (all) | 400 | 1.00 | 8.00 | 60 | 3.0 | 40 |",
+		"| `pair/1` | no-op | 1000 | 1.00 | 2.00 | 0 | 60 | 3.0 | 40 |",
+		"| `pair/1` | lockd (all) | 400 | 1.00 | 8.00 | 0 | 60 | 3.0 | 40 |",
 		"`pair/1`, lockd (all): 1 errors, 0 lost exclusions",
 	} {
 		if !strings.Contains(out.String(), line+"\n") {
@@ -49,16 +49,19 @@ func TestResultsAreMarkdown(t *testing.T) {
 }
 
 func TestSelection(t *testing.T) {
-	all, err := selectMeasurements("")
-	if err != nil || len(all) < 5 {
-		t.Errorf("%v, %v", all, err)
+	for list, want := range map[string]string{
+		"":                     "[pair/1 pair/2 pair/4 pair/256 pair/1024 contend/16 keepalive/256 failover/16]",
+		"pair/3,contend":       "[pair/3 contend/16]",
+		"pair":                 "[pair/1 pair/2 pair/4 pair/256 pair/1024]",
+		"memory,scale,sizes/8": "[memory/256 scale/99 sizes/8]",
+	} {
+		selected, err := selectMeasurements(options{onlyMeasurements: list, scale: scaleOptions{goroutines: 99}})
+		if got := fmt.Sprint(selected); err != nil || got != want {
+			t.Errorf("%q selects %s, %v; want %s", list, got, err, want)
+		}
 	}
-	selected, err := selectMeasurements("pair/3,contend/16")
-	if err != nil || len(selected) != 2 || selected[0].String() != "pair/3" || !slices.Equal(selected[1].servers, []string{lockdName}) {
-		t.Errorf("%v, %v", selected, err)
-	}
-	for _, list := range []string{"pair", "nothing/1", "pair/x"} {
-		if _, err := selectMeasurements(list); err == nil {
+	for _, list := range []string{"multilock", "nothing/1", "pair/x", "failover/1"} {
+		if _, err := selectMeasurements(options{onlyMeasurements: list}); err == nil {
 			t.Errorf("%q is accepted", list)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // measuredValue selects one value from the report of a measurement.
 type measuredValue struct {
-	measurement string // in the form of --only, such as pair/256
+	measurement string // such as pair/256, or a workload alone for any number of clients
 	server      string
 	valueOf     func(*load.Report) float64
 }
@@ -23,26 +23,87 @@ type performanceGoal struct {
 	name                   string
 	numerator, denominator measuredValue
 	combineRounds          func(ratios []float64) float64 // computes the result from the ratios of all rounds
-	isMinimum              bool                           // ratioLimit is the minimum, not the maximum
-	ratioLimit             float64
+	limit                  limit
 }
 
+// limit is what a result must reach. The stretch is a second, harder value, or 0 if there is none.
+type limit struct {
+	isMinimum         bool
+	required, stretch float64
+}
+
+func atLeast(required float64) limit { return limit{isMinimum: true, required: required} }
+func atMost(required float64) limit  { return limit{required: required} }
+
+func (l limit) withStretch(stretch float64) limit {
+	l.stretch = stretch
+	return l
+}
+
+// stretchOnly is a minimum that is desired, but not required.
+func stretchOnly(stretch float64) limit { return atLeast(0).withStretch(stretch) }
+
+// performanceGoals apply to measurements through the Go client.
 var performanceGoals = []performanceGoal{
-	{"p50 of a multi-lock's acquire over two groups, relative to one lock", medianLatency("multilock/1"), medianLatency("pair/1"), medianOf, false, 3.5},
-	{"p50 of a multi-lock's acquire in one group, relative to one lock", medianLatency("multilock-same/1"), medianLatency("pair/1"), medianOf, false, 1.3},
-	{"p50 of an acquire outside the lease's group, relative to one lock", medianLatency("foreign/1"), medianLatency("pair/1"), medianOf, false, 1.8},
-	{"multi-locks over two groups a second, relative to single locks", operationRate("multilock/64", lockdName), operationRate("pair/64", lockdName), medianOf, true, .35},
-	{"longest wait for a contended pair, relative to the mean", longestWait("multilock-contend/64"), meanWait("multilock-contend/64"), slices.Max[[]float64], false, 20},
-	{"pairs a second with 1 client, relative to etcd", operationRate("pair/1", lockdName), operationRate("pair/1", etcdName), medianOf, true, 1.6},
-	{"p50 of a pair with 1 client, relative to no-op", pairLatency(lockdName), pairLatency(noopName), medianOf, false, 4},
-	{"pairs a second with 64 clients, relative to etcd", operationRate("pair/64", lockdName), operationRate("pair/64", etcdName), medianOf, true, 1.6},
-	{"pairs a second with 256 clients, relative to etcd", operationRate("pair/256", lockdName), operationRate("pair/256", etcdName), medianOf, true, 2},
-	{"pairs a second with 256 clients, relative to no-op", operationRate("pair/256", lockdName), operationRate("pair/256", noopName), medianOf, true, .55},
-	{"pairs a second with one-shot leases, relative to no-op", operationRate("pair-oneshot/256", lockdName), operationRate("pair-oneshot/256", noopName), medianOf, true, .45},
-	{"pairs a second with 1,000,000 locks held, relative to 1,000", operationRate("sizes/64", locksSize), operationRate("sizes/64", smallSize), medianOf, true, .9},
-	{"pairs a second with 64 groups, relative to 4", operationRate("sizes/64", groupsSize), operationRate("sizes/64", smallSize), medianOf, true, .9},
-	{"pairs a second with 100,000 waiters in each group, relative to none", operationRate("sizes/64", waitersSize), operationRate("sizes/64", smallSize), medianOf, true, .9},
-	{"percent of a core that a node with 64 idle groups uses", nodeCPUTime("idle/0", groupsSize), measuredTime("idle/0", groupsSize), medianOf, false, 3},
+	rateGoal("pairs a second with 256 goroutines", "pair/256", etcdName, atLeast(4).withStretch(5)),
+	rateGoal("pairs a second with 256 goroutines", "pair/256", redisName, stretchOnly(1)),
+	{"pairs a second with 1,024 goroutines, relative to the baseline with 256",
+		operationRate("pair/1024", lockdName), operationRate("pair/256", baselineName),
+		medianOf, atLeast(7).withStretch(9)},
+	rateGoal("pairs a second with 1 goroutine", "pair/1", etcdName, stretchOnly(2)),
+	rateGoal("pairs a second with 1 goroutine", "pair/1", baselineName, atLeast(1)),
+	rateGoal("pairs a second with 2 goroutines", "pair/2", baselineName, atLeast(1)),
+	rateGoal("pairs a second with 4 goroutines", "pair/4", baselineName, atLeast(1)),
+	rateGoal("hand-offs a second among 16 goroutines", "contend/16", baselineName, atLeast(1)),
+	rateGoal("renewals a second", "keepalive/256", baselineName, atLeast(1)),
+	{"gap at the kill of a leader, relative to baseline",
+		longestOperation("failover/16", lockdName), longestOperation("failover/16", baselineName), medianOf, atMost(1)},
+	{"pairs a second of 9 capped nodes, relative to 3",
+		operationRate(scaleWorkload, nineNodes), operationRate(scaleWorkload, threeNodes),
+		medianOf, atLeast(2.4).withStretch(2.8)},
+}
+
+// The limits of a memoryTrace: its peak in MB, and its growth.
+var (
+	memoryPeakLimit   = atMost(500).withStretch(250)
+	memoryGrowthLimit = atMost(1.05)
+)
+
+// serverGoals apply with --minimal-client. They compare the costs of requests, which batches would hide.
+var serverGoals = []performanceGoal{
+	{"p50 of a multi-lock's acquire over two groups, relative to one lock",
+		medianLatency("multilock/1"), medianLatency("pair/1"), medianOf, atMost(3.5)},
+	{"p50 of a multi-lock's acquire in one group, relative to one lock",
+		medianLatency("multilock-same/1"), medianLatency("pair/1"), medianOf, atMost(1.3)},
+	{"p50 of an acquire outside the lease's group, relative to one lock",
+		medianLatency("foreign/1"), medianLatency("pair/1"), medianOf, atMost(1.8)},
+	{"multi-locks over two groups a second, relative to single locks",
+		operationRate("multilock/64", lockdName), operationRate("pair/64", lockdName), medianOf, atLeast(.35)},
+	{"longest wait for a contended pair, relative to the mean",
+		longestWait("multilock-contend/64"), meanWait("multilock-contend/64"), slices.Max[[]float64], atMost(20)},
+	{"pairs a second with 1,000,000 locks held, relative to 1,000",
+		operationRate("sizes/64", locksSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+	{"pairs a second with 64 groups, relative to 4",
+		operationRate("sizes/64", groupsSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+	{"pairs a second with 100,000 waiters in each group, relative to none",
+		operationRate("sizes/64", waitersSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+	{"percent of a core that a node with 64 idle groups uses",
+		nodeCPUTime("idle/0", groupsSize), measuredTime("idle/0", groupsSize), medianOf, atMost(3)},
+}
+
+func goalsFor(minimalClient bool) []performanceGoal {
+	if minimalClient {
+		return serverGoals
+	}
+	return performanceGoals
+}
+
+// rateGoal compares lockd's rate with that of another server in the same measurement.
+func rateGoal(name, measurement, other string, l limit) performanceGoal {
+	return performanceGoal{
+		name + ", relative to " + other,
+		operationRate(measurement, lockdName), operationRate(measurement, other), medianOf, l,
+	}
 }
 
 // medianLatency selects the median latency of the acquires.
@@ -57,8 +118,8 @@ func medianLatency(measurement string) measuredValue {
 	}}
 }
 
-func pairLatency(server string) measuredValue {
-	return measuredValue{"pair/1", server, func(r *load.Report) float64 { return r.Operations[0].P50 }}
+func longestOperation(measurement, server string) measuredValue {
+	return measuredValue{measurement, server, func(r *load.Report) float64 { return r.LongestMillis }}
 }
 
 func operationRate(measurement, server string) measuredValue {
@@ -92,58 +153,70 @@ func medianOf(values []float64) float64 {
 	return values[len(values)/2]
 }
 
-// combinedRatio returns the ratio over all rounds. ok is false if a value is 0 in one of
+// combinedRatio returns the ratio over all rounds. It is 0 if a value is 0 in one of
 // the rounds, because then no operation succeeded.
-func (g performanceGoal) combinedRatio(of, to []*load.Report) (ratio float64, ok bool) {
+func (g performanceGoal) combinedRatio(of, to []*load.Report) float64 {
 	var ratios []float64
 	for i := range min(len(of), len(to)) {
 		above, below := g.numerator.valueOf(of[i]), g.denominator.valueOf(to[i])
 		if above == 0 || below == 0 {
-			return 0, false
+			return 0
 		}
 		ratios = append(ratios, above/below)
 	}
 	if len(ratios) == 0 {
-		return 0, false
+		return 0
 	}
-	return g.combineRounds(ratios), true
+	return g.combineRounds(ratios)
 }
 
-func (g performanceGoal) isMetBy(ratio float64) bool {
-	if g.isMinimum {
-		return ratio >= g.ratioLimit
+// row returns a row of the table of goals. A result of 0 means that no operation succeeded, and misses every limit.
+func (l limit) row(name string, result float64) string {
+	bound, reaches := "at most", func(value float64) bool { return result > 0 && result <= value }
+	if l.isMinimum {
+		bound, reaches = "at least", func(value float64) bool { return result > 0 && result >= value }
 	}
-	return ratio <= g.ratioLimit
+	row := fmt.Sprintf("| %s | %.2f |", name, result)
+	for _, value := range []float64{l.required, l.stretch} {
+		switch {
+		case value == 0:
+			row += " | |"
+		case reaches(value):
+			row += fmt.Sprintf(" %s %.2f | met |", bound, value)
+		default:
+			row += fmt.Sprintf(" %s %.2f | missed |", bound, value)
+		}
+	}
+	return row + "\n"
 }
 
 // writeGoals writes a Markdown table with the result of each goal whose measurements were made.
-func writeGoals(out io.Writer, todo []measurement, results []measurementResult) error {
-	byName := map[string]measurementResult{}
+func writeGoals(out io.Writer, goals []performanceGoal, todo []measurement, results []measurementResult) error {
+	byName := map[string]map[string][][]*load.Report{}
 	for i, m := range todo {
-		byName[m.String()] = results[i]
+		byName[m.String()], byName[m.workload] = results[i].reports, results[i].reports
 	}
 	var rows strings.Builder
-	for _, g := range performanceGoals {
+	for _, g := range goals {
 		of, to := byName[g.numerator.measurement][g.numerator.server], byName[g.denominator.measurement][g.denominator.server]
 		for i := range min(len(of), len(to)) {
-			bound, verdict := "at most", "missed"
-			if g.isMinimum {
-				bound = "at least"
-			}
-			ratio, ok := g.combinedRatio(of[i], to[i])
-			if ok && g.isMetBy(ratio) {
-				verdict = "met"
-			}
 			name := g.name
 			if len(of) > 1 {
 				name += " (" + of[i][0].TargetNodes + ")"
 			}
-			fmt.Fprintf(&rows, "| %s | %.2f | %s %.2f | %s |\n", name, ratio, bound, g.ratioLimit, verdict)
+			rows.WriteString(g.limit.row(name, g.combinedRatio(of[i], to[i])))
+		}
+	}
+	for _, r := range results {
+		if r.memory != nil {
+			rows.WriteString(memoryPeakLimit.row("peak MB of a node at the full rate", r.memory.peak()))
+			rows.WriteString(memoryGrowthLimit.row("its last quarter, relative to the third", r.memory.growth()))
 		}
 	}
 	if rows.Len() == 0 {
 		return nil
 	}
-	_, err := io.WriteString(out, "| goal | result | limit | |\n| --- | ---: | --- | --- |\n"+rows.String())
+	const header = "| goal | result | required | | stretch | |\n| --- | ---: | --- | --- | --- | --- |\n"
+	_, err := io.WriteString(out, header+rows.String())
 	return err
 }

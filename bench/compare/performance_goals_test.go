@@ -20,21 +20,25 @@ func waits(mean, longest float64) *load.Report {
 	return &load.Report{TargetNodes: "all", Operations: []load.OperationStats{{Name: "hand-off"}}, Fairness: &load.Fairness{MeanWaitMillis: mean, LongestWaitMillis: longest}}
 }
 
+func resultOf(reports map[string][][]*load.Report) measurementResult {
+	return measurementResult{reports: reports}
+}
+
 // goalsOf returns the output of writeGoals for these reports.
 func goalsOf(t *testing.T, measured map[string][]*load.Report) string {
 	t.Helper()
 	var todo []measurement
 	var results []measurementResult
 	for name, reports := range measured {
-		m, err := selectMeasurements(name)
+		m, err := selectMeasurements(options{onlyMeasurements: name})
 		if err != nil {
 			t.Fatal(err)
 		}
 		todo = append(todo, m...)
-		results = append(results, measurementResult{lockdName: {reports}})
+		results = append(results, resultOf(map[string][][]*load.Report{lockdName: {reports}}))
 	}
 	var out bytes.Buffer
-	if err := writeGoals(&out, todo, results); err != nil {
+	if err := writeGoals(&out, serverGoals, todo, results); err != nil {
 		t.Fatal(err)
 	}
 	return out.String()
@@ -75,15 +79,53 @@ func TestGoals(t *testing.T) {
 
 // Each goal must use measurements that the command makes. Otherwise it is never checked.
 func TestGoalsAreMeasured(t *testing.T) {
-	made := map[string][]string{}
-	for _, m := range measurements() {
-		made[m.String()] = m.servers
-	}
-	for _, g := range performanceGoals {
-		for _, v := range []measuredValue{g.numerator, g.denominator} {
-			if !slices.Contains(made[v.measurement], v.server) {
-				t.Errorf("%s: %s of %s is not measured", g.name, v.measurement, v.server)
+	for _, minimalClient := range []bool{false, true} {
+		made := map[string][]string{scaleWorkload: newMeasurement(scaleWorkload, 1, minimalClient).servers}
+		for _, m := range defaultMeasurements(minimalClient) {
+			made[m.String()] = m.servers
+		}
+		for _, g := range goalsFor(minimalClient) {
+			for _, v := range []measuredValue{g.numerator, g.denominator} {
+				if !slices.Contains(made[v.measurement], v.server) {
+					t.Errorf("%s: %s of %s is not measured", g.name, v.measurement, v.server)
+				}
 			}
+		}
+	}
+}
+
+func TestGoalsOfTheGoClient(t *testing.T) {
+	rates := func(perSecond map[string]float64) measurementResult {
+		reports := map[string][][]*load.Report{}
+		for server, rate := range perSecond {
+			reports[server] = [][]*load.Report{{acquires(rate, 1)}}
+		}
+		return resultOf(reports)
+	}
+	todo, err := selectMeasurements(options{onlyMeasurements: "pair/256,pair/1024,scale/77,memory"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	results := []measurementResult{
+		rates(map[string]float64{lockdName: 900, etcdName: 200, redisName: 600, baselineName: 100}),
+		rates(map[string]float64{lockdName: 650, baselineName: 10}),
+		rates(map[string]float64{threeNodes: 100, nineNodes: 290}),
+		{memory: &memoryTrace{resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{300, 160}}},
+	}
+	var out strings.Builder
+	if err := writeGoals(&out, performanceGoals, todo, results); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"relative to etcd | 4.50 | at least 4.00 | met | at least 5.00 | missed |",
+		"relative to Redis | 1.50 | | | at least 1.00 | met |",
+		"baseline with 256 | 6.50 | at least 7.00 | missed |",
+		"relative to 3 | 2.90 | at least 2.40 | met | at least 2.80 | met |",
+		"full rate | 300.00 | at most 500.00 | met | at most 250.00 | missed |",
+		"relative to the third | 1.50 | at most 1.05 | missed |",
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in\n%s", want, &out)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"lockd/bench/load"
 	"lockd/internal/testing/manual"
 )
 
@@ -20,10 +21,13 @@ func splitAtMarkers(t *testing.T, text string) (forPage, after string) {
 }
 
 func TestGoalsFollowThePartForThePage(t *testing.T) {
-	todo := []measurement{newMeasurement("pair", 1), newMeasurement("foreign", 1)}
-	results := []measurementResult{{lockdName: {{acquires(700, 1)}}}, {lockdName: {{acquires(500, 1.5)}}}}
+	todo := []measurement{newMeasurement("pair", 1, true), newMeasurement("foreign", 1, true)}
+	results := []measurementResult{
+		resultOf(map[string][][]*load.Report{lockdName: {{acquires(700, 1)}}}),
+		resultOf(map[string][][]*load.Report{lockdName: {{acquires(500, 1.5)}}}),
+	}
 	var out strings.Builder
-	if err := writeReport(&out, todo, results); err != nil {
+	if err := writeReport(&out, options{minimalClient: true}, todo, results); err != nil {
 		t.Fatal(err)
 	}
 	forPage, after := splitAtMarkers(t, out.String())
@@ -38,10 +42,7 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 // The page has the output of the command, so a new measurement needs a new run.
 func TestPageHasAllMeasurements(t *testing.T) {
 	table, _ := splitAtMarkers(t, manual.Read(t, "docs/performance.md"))
-	for _, m := range measurements() {
-		if m.workload == idleWorkload {
-			continue // has no row
-		}
+	for _, m := range defaultMeasurements(false) {
 		for _, server := range m.servers {
 			if row := fmt.Sprintf("| `%v` | %s ", m, server); !strings.Contains(table, row) {
 				t.Errorf("the page has no row %q", row)

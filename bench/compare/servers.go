@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
+	"slices"
 	"strings"
 
 	"lockd/internal/testing/noop"
@@ -16,13 +18,33 @@ type measuredServer struct {
 	name       string
 	addrs      []string
 	processIDs []int
+	cluster    *proc.Cluster // nil for other services than lockd
+	isProfiled bool          // the nodes are from buildWithProfiler
 }
 
-// startServers starts the servers that are measured beside each other.
-func startServers(h *harness, o options) []measuredServer {
-	all := []measuredServer{startNoop(h), startCluster(h, o.nodes)}
-	if o.etcd != "" {
+// startServers starts the servers for the measurements of one stage.
+func startServers(h *harness, o options, todo []measurement) (all []measuredServer) {
+	switch todo[0].stage() {
+	case sizesStage:
+		return startClusterSizes(h, o)
+	case scaleStage:
+		return startCappedClusters(h, o)
+	}
+	isNeeded := func(name string) bool {
+		return slices.ContainsFunc(todo, func(m measurement) bool { return slices.Contains(m.servers, name) })
+	}
+	all = append(all, startCluster(h, o, lockdName, o.lockd))
+	if isNeeded(baselineName) && o.baseline != "" {
+		all = append(all, startCluster(h, o, baselineName, o.baseline))
+	}
+	if isNeeded(etcdName) && o.etcd != "" {
 		all = append(all, startEtcd(h, o.etcd, o.nodes))
+	}
+	if isNeeded(redisName) && o.redis != "" {
+		all = append(all, startRedis(h, o.redis))
+	}
+	if isNeeded(noopName) {
+		all = append(all, startNoop(h))
 	}
 	return all
 }
@@ -35,14 +57,20 @@ func startNoop(h *harness) measuredServer {
 	server := &http.Server{Handler: noop.New()}
 	go server.Serve(l)
 	h.Cleanup(func() { server.Close() })
-	return measuredServer{noopName, []string{l.Addr().String()}, []int{os.Getpid()}}
+	return measuredServer{name: noopName, addrs: []string{l.Addr().String()}, processIDs: []int{os.Getpid()}}
 }
 
-func startCluster(h *harness, nodes int, args ...string) measuredServer {
-	s := measuredServer{name: lockdName}
-	for _, n := range proc.StartCluster(h, proc.Options{NodeCount: nodes, NodeArgs: args}).Nodes {
+func startCluster(h *harness, o options, name, binary string, args ...string) measuredServer {
+	s := measuredServer{name: name, isProfiled: o.profileDir != "" && binary == o.lockd}
+	s.cluster = proc.NewCluster(h, proc.Options{NodeCount: o.nodes, NodeArgs: args})
+	for _, n := range s.cluster.Nodes {
+		n.SetBinary(binary)
+		n.Start()
 		s.addrs = append(s.addrs, strings.TrimPrefix(n.URL, "http://"))
 		s.processIDs = append(s.processIDs, n.ProcessID())
+	}
+	for _, n := range s.cluster.Nodes {
+		n.AwaitReady(proc.Patience)
 	}
 	return s
 }
@@ -68,6 +96,36 @@ func (h *harness) cleanUp(kept int) {
 func (h *harness) check(err error) {
 	if err != nil {
 		h.Fatal(err)
+	}
+}
+
+// start starts a server, which the cleanup kills, and returns its process id.
+func (h *harness) start(cmd *exec.Cmd) int {
+	h.check(cmd.Start())
+	h.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
+	return cmd.Process.Pid
+}
+
+// run runs a program and returns its standard output. A failure ends the command.
+func (h *harness) run(name string, args ...string) string {
+	cmd := exec.Command(name, args...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	output, err := cmd.Output()
+	if err != nil {
+		h.Fatalf("%v: %v: %s", cmd, err, &stderr)
+	}
+	return strings.TrimSpace(string(output))
+}
+
+// remove runs a program of a cleanup. A failure is reported, but loses no results.
+func (h *harness) remove(name string, args ...string) {
+	cmd := exec.Command(name, args...)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		h.Errorf("compare: %v: %v: %s", cmd, err, output)
 	}
 }
 

@@ -39,11 +39,12 @@ type benchClient struct {
 	nextLock        int
 	usePair         func(context.Context) error // set for another service than lockd
 
-	latencies      []*hdrhistogram.Histogram // by index in workloadKind.operationNames
-	longestWait    time.Duration
-	errorCounts    map[string]int
-	exclusions     [2]exclusionChecker // for the locks that no other client uses
-	lostExclusions int                 // answers without the requested locks
+	latencies        []*hdrhistogram.Histogram // by index in workloadKind.operationNames
+	longestWait      time.Duration
+	longestOperation time.Duration
+	errorCounts      map[string]int
+	exclusions       [2]exclusionChecker // for the locks that no other client uses
+	lostExclusions   int                 // answers without the requested locks
 }
 
 func newBenchClient(r *benchRun, index int, addrs []string) *benchClient {
@@ -51,8 +52,11 @@ func newBenchClient(r *benchRun, index int, addrs []string) *benchClient {
 		run: r, index: index, addrs: addrs, currentAddr: addrs[index%len(addrs)], connection: connection{credentials: r.credentials},
 		namespace: clientNamespace(r.runID, index), latencies: newHistograms(len(r.workloadKind.operationNames)), errorCounts: map[string]int{},
 	}
-	if r.workloadKind.sharesNamespaces {
+	switch {
+	case r.workloadKind.sharesNamespaces:
 		c.namespace = clientNamespace(r.runID, 0)
+	case r.namespaceCount > 0:
+		c.namespace = clientNamespace(r.runID, index%r.namespaceCount)
 	}
 	return c
 }
@@ -91,6 +95,8 @@ func (c *benchClient) runWorkload(ctx context.Context) {
 	switch {
 	case c.usePair != nil:
 		runOnce = c.measurePair
+	case c.run.goClient != nil:
+		runOnce = c.lockAndUnlock
 	case c.run.workloadKind.nextLocks != nil:
 		runOnce = c.useLocks
 	}
@@ -110,6 +116,8 @@ func (c *benchClient) recordFailure(ctx context.Context, err error) {
 		if code = string(refused.Code); code == "" {
 			code = "http"
 		}
+	} else if errors.Is(err, client.ErrLost) {
+		code = "lost"
 	} else {
 		c.currentAddr = c.addrs[(slices.Index(c.addrs, c.currentAddr)+1)%len(c.addrs)]
 	}
@@ -125,10 +133,28 @@ func (c *benchClient) recordFailure(ctx context.Context, err error) {
 // returns the present time.
 func (c *benchClient) recordOperation(operation int, start time.Time) time.Time {
 	now := time.Now()
-	if c.run.currentPhase.Load() == phaseMeasuring {
+	phase := c.run.currentPhase.Load()
+	if phase != phaseWarmup {
+		c.longestOperation = max(c.longestOperation, now.Sub(start))
+	}
+	if phase == phaseMeasuring {
 		_ = c.latencies[operation].RecordValue(int64(min(now.Sub(start), maxLatency))) // fails only above it
 	}
 	return now
+}
+
+// recordAcquire records an acquire that began at start, and returns the current time.
+func (c *benchClient) recordAcquire(start time.Time) time.Time {
+	return c.recordOperation(len(c.latencies)-2, start)
+}
+
+// recordRelease records a release, and its pair if the workload counts pairs.
+func (c *benchClient) recordRelease(pairStart, start time.Time) {
+	release := len(c.latencies) - 1
+	c.recordOperation(release, start)
+	if release > 1 {
+		c.recordOperation(0, pairStart)
+	}
 }
 
 // recordWait records the duration of a wait that began at start, whether it succeeded or

@@ -1,8 +1,9 @@
 // Package load sends requests to a running cluster through the REST API, and measures the
 // responses.
 //
-// The clients share the machine with the cluster, so they must cost little CPU time. Each
-// has one goroutine and one connection.
+// Each client is a goroutine. By default, all of them call Lock and Unlock of one client.Client, as
+// the goroutines of a program do. The minimal client measures the servers alone: it has a
+// connection for each goroutine, sends no batches and no keys, and costs little CPU time.
 //
 // The state of a client belongs to its goroutine. Clients share the phase of the run and,
 // if they share locks, the exclusionCheckers.
@@ -15,6 +16,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -27,19 +29,26 @@ import (
 )
 
 type Config struct {
-	// Addrs are REST addresses of the form host:port, or URLs. The clients are distributed
+	// Addrs are REST addresses of the form host:port, or URLs. Minimal clients are distributed
 	// evenly over them.
 	Addrs []string
 	// Credentials are for https:// addresses and for nodes with access control.
 	Credentials client.Credentials
 	// IgnoreLeaderHints keeps each client at its node. By default it moves to the leader that a node
-	// names, if that is one of Addrs.
+	// names; a minimal client only if that is one of Addrs.
 	IgnoreLeaderHints bool
 	// Workload is one of Workloads.
 	Workload string
 	// ClientCount is the number of concurrent clients. A single client is measured twice:
 	// at the node that leads the group of its namespace, and at another node.
 	ClientCount int
+	// MinimalClient selects the minimal HTTP client in place of package client. Workloads that
+	// Lock and Unlock cannot express always use it.
+	MinimalClient bool
+	// NamespaceCount is the number of namespaces that the clients are spread over. With 0, each has its own.
+	NamespaceCount int
+	// RunID is part of the name of each namespace, and so decides its group. The default is random.
+	RunID string
 	// Warmup is the time that the clients work before the measurement. Duration is the
 	// time that is measured.
 	Warmup, Duration time.Duration
@@ -59,6 +68,8 @@ func (c Config) beginPhase(name string, duration time.Duration) {
 // maxClients is the maximum of Config.ClientCount. Each client needs a connection.
 const maxClients = 50_000
 
+var validRunID = regexp.MustCompile(`^[a-z0-9]{0,16}$`)
+
 // Validate returns all problems of c at once.
 func (c Config) Validate() error {
 	var problems []error
@@ -70,6 +81,12 @@ func (c Config) Validate() error {
 	}
 	if c.ClientCount < 1 || c.ClientCount > maxClients {
 		problems = append(problems, fmt.Errorf("%d clients is not from 1 to %d", c.ClientCount, maxClients))
+	}
+	if c.NamespaceCount < 0 {
+		problems = append(problems, fmt.Errorf("%d namespaces is below 0", c.NamespaceCount))
+	}
+	if !validRunID.MatchString(c.RunID) {
+		problems = append(problems, fmt.Errorf("run id %q is not up to 16 lower-case letters and digits", c.RunID))
 	}
 	if c.Duration <= 0 {
 		problems = append(problems, fmt.Errorf("duration %v is not above 0", c.Duration))
@@ -90,7 +107,7 @@ func Run(ctx context.Context, c Config) ([]*Report, error) {
 	for i, addr := range c.Addrs {
 		c.Addrs[i] = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(addr), "http://"), "/")
 	}
-	id := fmt.Sprintf("%08x", rand.Uint32()) // makes the namespaces of each run different
+	id := cmp.Or(c.RunID, fmt.Sprintf("%08x", rand.Uint32()))
 	if c.ClientCount > 1 {
 		report, err := measureRun(ctx, c, id, "all")
 		return []*Report{report}, err
@@ -132,24 +149,36 @@ const maxParallelPrepares = 64
 const leaseMargin = time.Minute
 
 type benchRun struct {
-	runID        string
-	credentials  client.Credentials
-	ignoreHints  bool
-	leaseTTL     time.Duration
-	currentPhase atomic.Int32
-	workloadKind workloadKind
-	exclusions   [contendedLockCount]exclusionChecker // one for each shared lock
-	clients      []*benchClient
+	runID          string
+	credentials    client.Credentials
+	ignoreHints    bool
+	goClient       *client.Client // nil if the clients are minimal
+	namespaceCount int
+	leaseTTL       time.Duration
+	currentPhase   atomic.Int32
+	workloadKind   workloadKind
+	exclusions     [contendedLockCount]exclusionChecker // one for each shared lock
+	clients        []*benchClient
 }
 
 func measureRun(ctx context.Context, c Config, id, target string) (*Report, error) {
 	r := &benchRun{runID: id, credentials: c.Credentials, workloadKind: workloads[c.Workload], leaseTTL: c.Warmup + c.Duration + leaseMargin}
-	r.ignoreHints = c.IgnoreLeaderHints
+	r.ignoreHints, r.namespaceCount = c.IgnoreLeaderHints, c.NamespaceCount
+	if !c.MinimalClient && !r.workloadKind.needsOwnLeases {
+		r.goClient = newGoClient(c)
+		defer r.goClient.Close() // every lock is released by then
+		r.workloadKind.leasesPerClient = 0
+	}
 	for i := range c.ClientCount {
 		r.clients = append(r.clients, newBenchClient(r, i, c.Addrs))
 		defer r.clients[i].connection.close()
 	}
 	c.beginPhase("preparing the clients", 0)
+	if r.goClient != nil {
+		if err := r.probeCluster(ctx); err != nil {
+			return nil, fmt.Errorf("prepare: %w", err)
+		}
+	}
 	if err := r.forEachClient(ctx, (*benchClient).prepareWorkload); err != nil {
 		return nil, fmt.Errorf("prepare: %w", err)
 	}
@@ -192,11 +221,21 @@ func (r *benchRun) forEachClient(ctx context.Context, do func(*benchClient, cont
 // runPhases runs all clients through the phases. It returns the resource usage at the
 // start and at the end of phaseMeasuring.
 func (r *benchRun) runPhases(ctx context.Context, c Config) (before, after resourceUsage, err error) {
+	// The minimal clients need their connections afterwards, which close with ctx.
+	working, stop := context.WithCancel(ctx)
+	if r.goClient == nil {
+		working = ctx
+	}
+	defer stop()
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer r.currentPhase.Store(phaseOver)
+	defer func() {
+		r.currentPhase.Store(phaseOver)
+		// Lock retries for as long as no node responds.
+		defer time.AfterFunc(contendedWaitTime+requestTimeout, stop).Stop()
+		wg.Wait()
+	}()
 	for _, client := range r.clients {
-		wg.Go(func() { client.runWorkload(ctx) })
+		wg.Go(func() { client.runWorkload(working) })
 	}
 	c.beginPhase("warming up", c.Warmup)
 	if err := sleepWithContext(ctx, c.Warmup); err != nil {

@@ -15,7 +15,12 @@ func MeasurePairs(ctx context.Context, c Config, clients []func(context.Context)
 		client.usePair = usePair
 		r.clients = append(r.clients, client)
 	}
-	return r.measure(ctx, c, "leader")
+	report, err := r.measure(ctx, c, "leader")
+	if err != nil {
+		return nil, err
+	}
+	report.Client = ""
+	return report, nil
 }
 
 func (c *benchClient) measurePair(ctx context.Context) error {

@@ -16,12 +16,17 @@ import (
 // Report is the result of one measurement.
 type Report struct {
 	Workload string `json:"workload"`
+	// Client is "go" for package client, "minimal" for the minimal HTTP client, and empty for another service.
+	Client string `json:"client,omitempty"`
 	// TargetNodes is "all"; for a single client, it is "leader" or "other".
 	TargetNodes string  `json:"place"`
 	ClientCount int     `json:"clients"`
 	Seconds     float64 `json:"seconds"`
 	// Operations has the main operation of the workload first.
 	Operations []OperationStats `json:"operations"`
+	// LongestMillis is the longest successful operation. Unlike Operations, it includes those that complete after
+	// the measured time, so it shows an outage that outlasts the run.
+	LongestMillis float64 `json:"longest_ms"`
 	// LeasesPerSecond is set for the keepalive workloads.
 	LeasesPerSecond float64        `json:"leases_per_second,omitempty"`
 	ErrorCounts     map[string]int `json:"errors"`
@@ -73,6 +78,10 @@ type ServerReport struct {
 // newReport sums up a run that has ended. before and after enclose its measured time.
 func newReport(c Config, targetNodes string, run *benchRun, before, after resourceUsage) *Report {
 	r := &Report{Workload: c.Workload, TargetNodes: targetNodes, ClientCount: c.ClientCount, ErrorCounts: map[string]int{}}
+	r.Client = minimalClientName
+	if run.goClient != nil {
+		r.Client = goClientName
+	}
 	r.applyUsage(before, after)
 	for i := range run.exclusions {
 		r.LostExclusions += run.exclusions[i].lostCount()
@@ -91,6 +100,7 @@ func newReport(c Config, targetNodes string, run *benchRun, before, after resour
 		grants := uint64(client.latencies[0].TotalCount())
 		served.MostGrants, served.LeastGrants = max(served.MostGrants, grants), min(served.LeastGrants, grants)
 		longest = max(longest, client.longestWait)
+		r.LongestMillis = max(r.LongestMillis, toMillis(float64(client.longestOperation)))
 	}
 	for i, name := range k.operationNames {
 		r.Operations = append(r.Operations, newOperationStats(name, sums[i], r.Seconds))
@@ -178,6 +188,9 @@ func WriteTable(out io.Writer, reports []*Report) error {
 // writeNotes writes the values that are not in the table.
 func (r *Report) writeNotes(b *strings.Builder) {
 	fmt.Fprintf(b, "\n%s, %d clients, nodes: %s, %.1f s\n", r.Workload, r.ClientCount, r.TargetNodes, r.Seconds)
+	if r.Client != "" {
+		fmt.Fprintf(b, "  client: %s\n", r.Client)
+	}
 	if r.LeasesPerSecond > 0 {
 		fmt.Fprintf(b, "  leases renewed: %.0f/s\n", r.LeasesPerSecond)
 	}

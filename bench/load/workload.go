@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
 	"time"
 
 	"lockd/api"
@@ -18,6 +19,7 @@ type workloadKind struct {
 	leasesPerClient      int      // created before the measurement; without one, each acquire creates a lease
 	sharesNamespaces     bool     // all clients use the same namespaces, and wait for the same locks
 	needsRemoteNamespace bool     // each client has a second namespace, in another group
+	needsOwnLeases       bool     // Lock and Unlock cannot express the workload, so it uses the minimal client
 	leasesPerRequest     int      // leases renewed by one request
 	// nextLocks returns the locks of the next acquire, and for each of them the checker of
 	// its grants. Without it, the clients only renew their leases.
@@ -28,11 +30,11 @@ type workloadKind struct {
 var workloads = map[string]workloadKind{
 	"pair":            {listOrder: 1, operationNames: pairOperations, leasesPerClient: 1, nextLocks: ownLocks("home")},
 	"pair-oneshot":    {listOrder: 2, operationNames: pairOperations, nextLocks: ownLocks("home")},
-	"keepalive":       {listOrder: 3, operationNames: []string{"keepalive"}, leasesPerClient: 1, leasesPerRequest: 1},
-	"keepalive-batch": {listOrder: 4, operationNames: []string{"request"}, leasesPerClient: leasesPerBatch, leasesPerRequest: leasesPerBatch},
+	"keepalive":       {listOrder: 3, operationNames: []string{"keepalive"}, leasesPerClient: 1, leasesPerRequest: 1, needsOwnLeases: true},
+	"keepalive-batch": {listOrder: 4, operationNames: []string{"request"}, leasesPerClient: leasesPerBatch, leasesPerRequest: leasesPerBatch, needsOwnLeases: true},
 	"contend":         {listOrder: 5, operationNames: contendedOperations, leasesPerClient: 1, sharesNamespaces: true, nextLocks: contendedLock},
 
-	"foreign":           {listOrder: 6, operationNames: pairOperations, leasesPerClient: 1, needsRemoteNamespace: true, nextLocks: ownLocks("remote")},
+	"foreign":           {listOrder: 6, operationNames: pairOperations, leasesPerClient: 1, needsRemoteNamespace: true, nextLocks: ownLocks("remote"), needsOwnLeases: true},
 	"multilock":         {listOrder: 7, operationNames: pairOperations, needsRemoteNamespace: true, nextLocks: ownLocks("home", "remote")},
 	"multilock-same":    {listOrder: 8, operationNames: pairOperations, nextLocks: ownLocks("home", "home")},
 	"multilock-contend": {listOrder: 9, operationNames: contendedOperations, sharesNamespaces: true, needsRemoteNamespace: true, nextLocks: contendedPair, holdTime: time.Millisecond},
@@ -66,7 +68,8 @@ func ownLocks(places ...string) func(*benchClient) ([]api.LockName, []*exclusion
 				namespace = c.remoteNamespace
 			}
 			c.nextLock = (c.nextLock + 1) % locksPerClient
-			locks = append(locks, api.LockName{Namespace: namespace, Lock: fmt.Sprint("n", c.nextLock)})
+			name := "n" + strconv.Itoa(c.index*locksPerClient+c.nextLock)
+			locks = append(locks, api.LockName{Namespace: namespace, Lock: name})
 			checkers = append(checkers, &c.exclusions[i]) // the tokens of a whole namespace grow
 		}
 		return locks, checkers
@@ -142,8 +145,7 @@ func (c *benchClient) useLocks(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	acquire := len(kind.operationNames) - 2 // the release is the last one
-	acquired := c.recordOperation(acquire, start)
+	acquired := c.recordAcquire(start)
 	if err := c.holdLocks(ctx, grant, checkers); err != nil {
 		return err
 	}
@@ -153,10 +155,7 @@ func (c *benchClient) useLocks(ctx context.Context) error {
 	if err := c.postRequest(ctx, path+"/release", api.ReleaseRequest{Lease: grant.Lease}, 0, nil); err != nil {
 		return err
 	}
-	c.recordOperation(acquire+1, acquired)
-	if acquire > 0 {
-		c.recordOperation(0, start)
-	}
+	c.recordRelease(start, acquired)
 	return nil
 }
 

@@ -2,7 +2,11 @@ package clientcmd
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"os"
+	"runtime/pprof"
 	"strings"
 	"time"
 
@@ -20,11 +24,16 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.StringVar(&b.Workload, "workload", "pair", "`name` of the workload: "+strings.Join(load.Workloads(), ", "))
 	f.IntVar(&b.ClientCount, "clients", 16,
 		"`number` of concurrent clients; with 1, measures the leader's node and another node in turn")
+	f.BoolVar(&b.MinimalClient, "minimal-client", false,
+		"use a minimal HTTP client with a connection for each client, in place of the Go client's Lock and Unlock")
+	f.IntVar(&b.NamespaceCount, "namespaces", 0, "`number` of namespaces to spread the clients over; 0: one for each")
+	f.StringVar(&b.RunID, "run-id", "", "`name` in the namespaces of the run, which decides their groups; default: random")
+	profile := f.String("cpu-profile", "", "`file` for a CPU profile of this process, for go tool pprof")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` to measure")
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")
 	f.IntSliceVar(&b.ServerPIDs, "server-pids", nil,
 		"`ids` of local processes whose CPU time and written bytes to report")
-	// Scripts still pass --client. It has no effect, because there is only one HTTP client.
+	// Scripts still pass --client. It has no effect.
 	kind := f.String("client", "net/http", "deprecated")
 	f.Lookup("client").Hidden = true
 	return c.runnable(func(ctx context.Context) error {
@@ -37,11 +46,28 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		progress := cli.StartProgress(c.Stderr)
 		b.OnPhase = progress.ReportTimed
-		reports, err := load.Run(ctx, b)
+		reports, err := runProfiled(ctx, b, *profile)
 		progress.Close()
 		if err != nil {
 			return err
 		}
 		return c.print(reports, func(out io.Writer) { load.WriteTable(out, reports) })
 	})
+}
+
+// runProfiled runs the load, and writes a CPU profile unless path is empty.
+func runProfiled(ctx context.Context, config load.Config, path string) (reports []*load.Report, err error) {
+	if path == "" {
+		return load.Run(ctx, config)
+	}
+	file, err := os.Create(path)
+	if err != nil {
+		return nil, fmt.Errorf("--cpu-profile: %w", err)
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if err := pprof.StartCPUProfile(file); err != nil {
+		return nil, fmt.Errorf("--cpu-profile: %w", err)
+	}
+	defer pprof.StopCPUProfile()
+	return load.Run(ctx, config)
 }
