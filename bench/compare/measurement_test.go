@@ -30,7 +30,8 @@ func TestMedians(t *testing.T) {
 
 func TestResultsAreMarkdown(t *testing.T) {
 	var out bytes.Buffer
-	err := writeResults(&out, []measurement{newMeasurement("pair", 1, true)}, []measurementResult{{reports: map[string][][]*load.Report{
+	todo := []measurement{newMeasurement("pair", 1, true)}
+	err := writeResults(&out, todo, []measurementResult{{reports: map[string][][]*load.Report{
 		noopName:  {{report(1000, 2)}},
 		lockdName: {{report(450, 7)}, {report(400, 8)}},
 	}}})

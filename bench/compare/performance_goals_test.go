@@ -110,7 +110,9 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 		rates(map[string]float64{lockdName: 900, etcdName: 200, redisName: 600, baselineName: 100}),
 		rates(map[string]float64{lockdName: 650, baselineName: 10}),
 		rates(map[string]float64{threeNodes: 100, nineNodes: 290}),
-		{memory: &memoryTrace{resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{300, 160}}},
+		{memory: &memoryTrace{
+			resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{300, 160},
+		}},
 	}
 	var out strings.Builder
 	if err := writeGoals(&out, performanceGoals, todo, results); err != nil {

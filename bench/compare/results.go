@@ -50,9 +50,8 @@ func computeMedians(reports []*load.Report) (f medianFigures) {
 	return f
 }
 
-const resultsHeader = `| measurement | server | per second | p50 ms | p99 ms | longest ms | CPU µs | switches | client CPU µs |
-| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |
-`
+const resultsHeader = "| measurement | server | per second | p50 ms | p99 ms | longest ms " +
+	"| CPU µs | switches | client CPU µs |\n| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
 
 // The markers around the part of the output that belongs in docs/performance.md.
 const (

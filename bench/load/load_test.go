@@ -54,7 +54,9 @@ func addrOf(t *testing.T, h http.Handler) string {
 }
 
 func short(workload string, clients int, addrs ...string) Config {
-	return Config{Addrs: addrs, Workload: workload, ClientCount: clients, Duration: 10 * time.Millisecond, MinimalClient: true}
+	return Config{
+		Addrs: addrs, Workload: workload, ClientCount: clients, Duration: 10 * time.Millisecond, MinimalClient: true,
+	}
 }
 
 func TestEveryWorkloadCounts(t *testing.T) {

@@ -28,13 +28,22 @@ type workloadKind struct {
 }
 
 var workloads = map[string]workloadKind{
-	"pair":            {listOrder: 1, operationNames: pairOperations, leasesPerClient: 1, nextLocks: ownLocks("home")},
-	"pair-oneshot":    {listOrder: 2, operationNames: pairOperations, nextLocks: ownLocks("home")},
-	"keepalive":       {listOrder: 3, operationNames: []string{"keepalive"}, leasesPerClient: 1, leasesPerRequest: 1, needsOwnLeases: true},
-	"keepalive-batch": {listOrder: 4, operationNames: []string{"request"}, leasesPerClient: leasesPerBatch, leasesPerRequest: leasesPerBatch, needsOwnLeases: true},
-	"contend":         {listOrder: 5, operationNames: contendedOperations, leasesPerClient: 1, sharesNamespaces: true, nextLocks: contendedLock},
+	"pair":         {listOrder: 1, operationNames: pairOperations, leasesPerClient: 1, nextLocks: ownLocks("home")},
+	"pair-oneshot": {listOrder: 2, operationNames: pairOperations, nextLocks: ownLocks("home")},
+	"keepalive": {
+		listOrder: 3, operationNames: []string{"keepalive"}, leasesPerClient: 1,
+		leasesPerRequest: 1, needsOwnLeases: true,
+	},
+	"keepalive-batch": {
+		listOrder: 4, operationNames: []string{"request"}, leasesPerClient: leasesPerBatch,
+		leasesPerRequest: leasesPerBatch, needsOwnLeases: true,
+	},
+	"contend": {listOrder: 5, operationNames: contendedOperations, leasesPerClient: 1, sharesNamespaces: true, nextLocks: contendedLock},
 
-	"foreign":           {listOrder: 6, operationNames: pairOperations, leasesPerClient: 1, needsRemoteNamespace: true, nextLocks: ownLocks("remote"), needsOwnLeases: true},
+	"foreign": {
+		listOrder: 6, operationNames: pairOperations, leasesPerClient: 1, needsRemoteNamespace: true,
+		nextLocks: ownLocks("remote"), needsOwnLeases: true,
+	},
 	"multilock":         {listOrder: 7, operationNames: pairOperations, needsRemoteNamespace: true, nextLocks: ownLocks("home", "remote")},
 	"multilock-same":    {listOrder: 8, operationNames: pairOperations, nextLocks: ownLocks("home", "home")},
 	"multilock-contend": {listOrder: 9, operationNames: contendedOperations, sharesNamespaces: true, needsRemoteNamespace: true, nextLocks: contendedPair, holdTime: time.Millisecond},

@@ -27,7 +27,8 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&b.MinimalClient, "minimal-client", false,
 		"use a minimal HTTP client with a connection for each client, in place of the Go client's Lock and Unlock")
 	f.IntVar(&b.NamespaceCount, "namespaces", 0, "`number` of namespaces to spread the clients over; 0: one for each")
-	f.StringVar(&b.RunID, "run-id", "", "`name` in the namespaces of the run, which decides their groups; default: random")
+	f.StringVar(&b.RunID, "run-id", "",
+		"`name` in the namespaces of the run, which decides their groups; default: random")
 	profile := f.String("cpu-profile", "", "`file` for a CPU profile of this process, for go tool pprof")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "`time` to measure")
 	f.DurationVar(&b.Warmup, "warmup", 2*time.Second, "`time` to run before measuring")
