@@ -148,6 +148,16 @@ func refuseWithdrawals(r request, forward handler) (response, error) {
 	return response{http.StatusBadRequest, http.Header{"Content-Type": {"application/problem+json"}}, []byte(problem)}, nil
 }
 
+// withoutBatches responds to batches like a node from before them, and leaves the other requests to next.
+func withoutBatches(next fault) fault {
+	return func(r request, forward handler) (response, error) {
+		if r.isBatch() {
+			return errorPage(http.StatusNotFound), nil
+		}
+		return next(r, forward)
+	}
+}
+
 // decodeUnder serves the API under a sub-path only. As nginx does there, it decodes the path, merges slashes and
 // resolves dots before it forwards the request.
 func decodeUnder(subPath string) fault {

@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"path"
+	"strings"
 	"sync"
 	"sync/atomic"
 )
@@ -27,8 +28,12 @@ type request struct {
 	body   []byte
 }
 
-// is reports whether a request is for an action, such as "acquire".
-func (r request) is(action string) bool { return path.Base(r.url.Path) == action }
+// is reports whether a request is for an action, such as "acquire", or is a batch with such an operation.
+func (r request) is(action string) bool {
+	return path.Base(r.url.Path) == action || r.isBatch() && bytes.Contains(r.body, []byte(`"`+action+`"`))
+}
+
+func (r request) isBatch() bool { return strings.HasSuffix(r.url.Path, "/v1/batch") }
 
 func (r request) isWithdrawal() bool { return r.is("acquire") && r.url.Query().Has("cancel") }
 

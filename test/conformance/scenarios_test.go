@@ -181,7 +181,8 @@ func cancelledBehindProxy(s *scene) {
 func cancelledBeforeArrival(s *scene) {
 	var held atomic.Pointer[request]
 	s.proxy.inject(func(r request, forward handler) (response, error) {
-		if r.is("acquire") && !r.isWithdrawal() {
+		isRetriedBatch := r.isBatch() && held.Load() != nil // which takes the place of a withdrawal
+		if r.is("acquire") && !r.isWithdrawal() && !isRetriedBatch {
 			held.CompareAndSwap(nil, &r)
 			return hang(r, forward)
 		}

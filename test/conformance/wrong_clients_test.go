@@ -25,22 +25,32 @@ type wrongClient struct {
 }
 
 var wrongClients = []wrongClient{
-	{"new-key-for-each-acquire", changeKeys, "lost-acquire-response", "does not get the lock"},
+	{"new-lane-for-each-batch", changeLanes, "lost-acquire-response", "does not get the lock"},
+	{"new-key-for-each-acquire", withoutBatches(changeKeys), "lost-acquire-response", "does not get the lock"},
 	{"new-key-for-each-wait", changeKeys, "proxy-times-out", "lost its place"},
-	{"no-release", skipReleases, "lost-release", "has not released"},
+	{"no-release", withoutBatches(skipReleases), "lost-release", "has not released"},
 	{"no-failover", useFirstNodeToRenew, "one-node-hangs", "does not keep the lock"},
 	{"deadline-too-late", extendDeadlines, "all-nodes-hang", "two holders"},
-	{"trusts-late-grant", extendDeadlines, "late-grant", "reports a grant while a rival holds"},
+	{"trusts-late-grant", withoutBatches(extendDeadlines), "late-grant", "reports a grant while a rival holds"},
 	{"ignores-lost", ignoreInKeepalives("lost", "lost_count"), "forced-release-of-one-lock", "two holders"},
 	{"ignores-new-secret", ignoreInKeepalives("lease"), "rotated-key", "does not keep the lock"},
-	{"no-cleanup", skipWithdrawals, "cancelled-as-granted", "does not become free"},
+	{"no-cleanup", withoutBatches(skipWithdrawals), "cancelled-as-granted", "does not become free"},
 	{"only-closes-connections", skipWithdrawals, "cancelled-behind-proxy", "does not become free"},
-	{"leaves-late-acquire", skipWithdrawals, "cancelled-before-arrival", "does not become free"},
-	{"no-fallback", skipReleases, "cancelled-at-older-node", "does not become free"},
+	{"leaves-late-acquire", withoutBatches(skipWithdrawals), "cancelled-before-arrival", "does not become free"},
+	{"no-fallback", withoutBatches(skipReleases), "cancelled-at-older-node", "does not become free"},
 }
 
 func changeKeys(r request, forward handler) (response, error) {
-	r.header.Set("Idempotency-Key", rand.Text())
+	if !r.isBatch() {
+		r.header.Set("Idempotency-Key", rand.Text())
+	}
+	return forward(r)
+}
+
+var laneMember = regexp.MustCompile(`"lane":"\w+"`)
+
+func changeLanes(r request, forward handler) (response, error) {
+	r.body = laneMember.ReplaceAll(r.body, fmt.Appendf(nil, `"lane":%q`, rand.Text()))
 	return forward(r)
 }
 
