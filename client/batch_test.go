@@ -77,7 +77,8 @@ func TestConcurrentCallsShareRequestsAndLanes(t *testing.T) {
 		for _, b := range f.batches() {
 			lanes[b.Lane] = true
 			for _, op := range b.Operations {
-				if groupOf(op.Namespace) != groupOf(b.Operations[0].Namespace) || len(b.Operations) > api.MaxBatchOperations {
+				isMixed := groupOf(op.Namespace) != groupOf(b.Operations[0].Namespace)
+				if isMixed || len(b.Operations) > api.MaxBatchOperations {
 					t.Fatalf("a batch mixes groups, or is too large: %+v", b)
 				}
 			}

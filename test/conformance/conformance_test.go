@@ -58,7 +58,8 @@ func TestConformance(t *testing.T) {
 	}
 	if goClient, ok := clients[string(adapter.Go)]; ok {
 		for _, sc := range scenarios {
-			start("go-without-batches/"+sc.name, func(t *testing.T) { st.play(t, sc, goClient, withoutBatches(noFault)) })
+			flaw := withoutBatches(noFault)
+			start("go-without-batches/"+sc.name, func(t *testing.T) { st.play(t, sc, goClient, flaw) })
 		}
 		for _, wrong := range wrongClients {
 			start("wrong/"+wrong.name, func(t *testing.T) { wrong.requireFailure(t, st, goClient) })
