@@ -85,7 +85,8 @@ func testBatchAtEveryNode(t *testing.T) {
 		var releases []*leasepb.BatchOperation
 		for i, namespace := range namespaces {
 			first, second := results[i], results[len(namespaces)+i]
-			if first.Err != nil || first.Group != groupOf(n, namespace) || !errors.As(second.Err, new(*lease.LockHeldError)) {
+			isHeld := errors.As(second.Err, new(*lease.LockHeldError))
+			if first.Err != nil || first.Group != groupOf(n, namespace) || !isHeld {
 				t.Fatalf("%s: %+v, then %+v", namespace, first, second)
 			}
 			requireHeld(t, n, &leasepb.Grant{Namespace: namespace, Lock: "l", Token: first.Outcome.Token})
@@ -139,7 +140,8 @@ func TestR31BatchAfterALostResponse(t *testing.T) {
 			namespaces := namespacesIn(nodes[0], 1, 40)
 			leader, other := leaderOf(t, nodes, namespaces[0])
 			operations := batchAcquires(namespaces...)
-			for i, r := range executeBatch(t.Context(), t, other.Router, time.Minute, batchAcquires(namespaces[:20]...)...) {
+			granted := executeBatch(t.Context(), t, other.Router, time.Minute, batchAcquires(namespaces[:20]...)...)
+			for i, r := range granted {
 				operations[i] = batchRelease(namespaces[i], r.Outcome.GetLease())
 			}
 

@@ -43,7 +43,8 @@ func (c *Requests) NewBatch(cmd *leasepb.Command) (*Batch, error) {
 	}
 	operations := cmd.GetBatch().GetOperations()
 	if n := len(operations); n == 0 || n > lease.MaxBatchOperations {
-		return nil, fmt.Errorf("%w: a batch has 1 to %d operations, not %d", lease.ErrRefused, lease.MaxBatchOperations, n)
+		return nil, fmt.Errorf("%w: a batch has 1 to %d operations, not %d",
+			lease.ErrRefused, lease.MaxBatchOperations, n)
 	}
 	b := &Batch{
 		requests: c, batch: cmd.GetBatch(), format: max(cmd.Format, lease.BatchFormat), atUnixMs: cmd.AtUnixMs,

@@ -180,7 +180,8 @@ func TestBatchIsOneEntryForEachGroup(t *testing.T) {
 	}
 	for _, cmd := range []*leasepb.Command{r.expectSend(requests[0], 1, 0, 2, 4), r.expectSend(requests[1], 2, 1, 3)} {
 		entry := cmd.GetBatch()
-		hasLane := bytes.Equal(entry.Lane, aKey(1).Hash) && entry.Sequence == 7 && bytes.Equal(entry.BodyHash, aKey(2).Hash)
+		hasLane := bytes.Equal(entry.Lane, aKey(1).Hash) && entry.Sequence == 7 &&
+			bytes.Equal(entry.BodyHash, aKey(2).Hash)
 		if !hasLane || entry.NewLease.TtlMs != 1000 || cmd.Format != lease.BatchFormat || cmd.AtUnixMs == 0 {
 			t.Errorf("sent %v", cmd)
 		}
