@@ -14,6 +14,11 @@ const batchPath = "/v1/batch"
 var errBatchRate = fmt.Errorf("%w: the caller has sent too many requests per second to a node, "+
 	"and each acquire counts as one; wait a moment, and send it in a new batch", lease.ErrQuotaExceeded)
 
+// errHeldBefore explains a replayed refusal, whose detail the lane has not recorded.
+var errHeldBefore = lease.ResultError(&leasepb.Result{
+	Code: leasepb.Code_LOCK_HELD, Detail: "others had it when this batch first arrived; try again in a new batch",
+})
+
 // executeBatch returns an error only if it has carried out no operation, or if the response cannot be sent.
 func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequest) error {
 	if err := req.checkAndFillDefaults(); err != nil {
@@ -138,6 +143,9 @@ func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchR
 		}
 		op.group, op.outcome, op.err = results[0].Group, results[0].Outcome, results[0].Err
 		results = results[1:]
+		if op.outcome.GetRepeated() && op.outcome.Code == leasepb.Code_LOCK_HELD {
+			op.err = errHeldBefore
+		}
 		// The refusal may be that of an earlier send, at another node.
 		switch op.outcome.GetNodeRefusal() {
 		case leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN:

@@ -110,6 +110,15 @@ func TestRecordedOutcomesWinOverThisNode(t *testing.T) {
 	}
 }
 
+func TestReplayedLockHeldSaysThatItIsOld(t *testing.T) {
+	outcome := &leasepb.BatchOutcome{Code: leasepb.Code_LOCK_HELD, Repeated: true}
+	svc := answerBatchWith(lease.BatchResult{Group: 1, Outcome: outcome, Err: &lease.LockHeldError{}})
+	a := prepare(t, svc).call("POST", batchPath, batchBody(testLane, acquireOp))
+	if a.wantCodes("lock_held"); !strings.Contains(a.text, "try again in a new batch") {
+		t.Errorf("got %s", a.text)
+	}
+}
+
 func TestSecretOfANewerKeyIsNotRefusedForGood(t *testing.T) {
 	svc := &fakeService{leaseKeys: func() (*access.LeaseKeys, error) { return keysUpTo(1), nil }}
 	newer := releaseOpWith(newLeaseProofs(keysUpTo(2)).leaseSecret(fakeID))
