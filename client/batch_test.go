@@ -243,12 +243,12 @@ func TestRefusedBatchFallsBack(t *testing.T) {
 				f.requests = nil
 				f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return tc.refusal }
 				cycle(t, c, "a/x")
-				time.Sleep(tc.pause - 1)
+				time.Sleep(tc.pause - time.Nanosecond)
 				cycle(t, c, "a/x")
-				if n := len(f.batches()); n != 1 || isReported != tc.isReported || f.elapsed() != tc.pause-1 {
+				if n := len(f.batches()); n != 1 || isReported != tc.isReported || f.elapsed() != tc.pause-time.Nanosecond {
 					t.Errorf("%d batches until %v, reported: %v", n, f.elapsed(), isReported)
 				}
-				time.Sleep(1)
+				time.Sleep(time.Nanosecond)
 				f.onBatch = nil
 				cycle(t, c, "a/x")
 				if n := len(f.batches()); n != 3 {
