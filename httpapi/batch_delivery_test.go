@@ -30,7 +30,8 @@ func TestUndeliveredGrantsOfABatchAreReleased(t *testing.T) {
 	}
 	for i, namespace := range []string{"jobs", "other"} {
 		op := sent[1].GetBatch().Operations[i]
-		if !op.IsRelease || op.Namespace != namespace || op.Lock != "a" || op.Token != 42 || !bytes.Equal(op.Lease, fakeID[:]) {
+		isOfGrant := op.Token == 42 && bytes.Equal(op.Lease, fakeID[:])
+		if !op.IsRelease || op.Namespace != namespace || op.Lock != "a" || !isOfGrant {
 			t.Errorf("the grant in %s is taken back with %v", namespace, op)
 		}
 	}
