@@ -69,7 +69,8 @@ func TestGoodHistoriesOfBatches(t *testing.T) {
 			batched(answered(0, 2000, "a", OutcomeNotHolder)), event(10, EventAcquired, "a", 1),
 			event(1100, EventExpired, "a", 1)},
 		"a grant is released by force before its replay": {
-			batched(answered(0, 100, "a", OutcomeNotHolder)), read(10, 20, 1, held("a", 1)), force(30, 40, OutcomeDone, 1)},
+			batched(answered(0, 100, "a", OutcomeNotHolder)), read(10, 20, 1, held("a", 1)),
+			force(30, 40, OutcomeDone, 1)},
 		"a release is replayed after the next grant": {
 			batched(got(0, 10, "a", 1)), batched(release(20, 500, "a", 1, OutcomeReleased)), got(40, 50, "b", 2)},
 		"a late copy of an abandoned batch is granted": {

@@ -80,7 +80,8 @@ func (f *lockHistory) checkBatchedAcquires() error {
 		}
 		f.covered["batched grants"]++
 		if first := grantsByOwner[acquire.Owner]; first != nil {
-			return f.newViolation("R31", "one acquire was granted twice", acquire, first.firstSighting(), g.firstSighting())
+			return f.newViolation("R31", "one acquire was granted twice",
+				acquire, first.firstSighting(), g.firstSighting())
 		}
 		grantsByOwner[acquire.Owner] = g
 	}

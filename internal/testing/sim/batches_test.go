@@ -44,7 +44,8 @@ func TestR31BatchesAcrossMoves(t *testing.T) {
 	const spareSeeds = 10
 	for i := uint64(0); i < seedCount(60) || missing() != nil && i < spareSeeds; i++ {
 		r, err := simulate(t, Config{
-			Seed: 3100 + i, FaultDuration: 20 * time.Second, ClientCount: 8, changesGroups: true, clientScript: mostlyBatches,
+			Seed: 3100 + i, FaultDuration: 20 * time.Second, ClientCount: 8,
+			changesGroups: true, clientScript: mostlyBatches,
 		})
 		if err != nil {
 			report(t, r, err)
@@ -83,7 +84,7 @@ func TestReferenceModelReportsWrongBatches(t *testing.T) {
 		"a waiter's grant":        {replay, served, ""},
 		"an update by itself":     {replay, []lease.Event{update}, "has the effects"},
 		"a second decision":       {&leasepb.BatchOutcome{Lease: id[:], Token: 7}, granted, "after {"},
-		"another outcome":         {&leasepb.BatchOutcome{Lease: id[:], Token: 7, Repeated: true}, nil, "is replayed as"},
+		"another outcome":         {&leasepb.BatchOutcome{Token: 7, Repeated: true}, nil, "is replayed as"},
 		"a replay with an effect": {replay, granted, "has the effects"},
 		"no room for a replay":    {&leasepb.BatchOutcome{Code: leasepb.Code_UNAVAILABLE}, nil, "after {"},
 		"a stale newest batch":    {&leasepb.BatchOutcome{Code: leasepb.Code_STALE_SEQUENCE}, nil, "is stale"},

@@ -225,7 +225,8 @@ func (b *clientBatch) noteResponse(s *Sim, response requestOutcome, sentAt time.
 		case kind == history.OutcomeGranted:
 			op.Lease, op.Token = lease.IDFromBytes(outcome.Lease).String(), int64(outcome.Token)
 			// The remaining time counts from this send, and the TTL of an operation from the first one.
-			op.TTL = sentAt - time.Duration(op.CalledAt) + certainDuration(history.ReliableDuration(0, outcome.ExpiresInMs))
+			remaining := certainDuration(history.ReliableDuration(0, outcome.ExpiresInMs))
+			op.TTL = sentAt - time.Duration(op.CalledAt) + remaining
 		case kind == history.OutcomeReleased:
 			op.Token = int64(outcome.Token)
 		case kind == history.OutcomeBlocked:
@@ -263,9 +264,8 @@ func (c *simulatedClient) sendBatch(body *leasepb.Batch) requestOutcome {
 	if c.sim.randomChance(0.05) {
 		leavesAfter = c.sim.randomDuration(time.Millisecond, 10*time.Millisecond)
 	}
-	return c.sendRequest(c.randomNodeIndex(), 0, leavesAfter, func(n *simulatedNode, answer func(requestOutcome)) func() {
-		return n.serveBatch(body, answer)
-	})
+	serve := func(n *simulatedNode, answer func(requestOutcome)) func() { return n.serveBatch(body, answer) }
+	return c.sendRequest(c.randomNodeIndex(), 0, leavesAfter, serve)
 }
 
 // summaryOf returns the outcome of a whole response: done if an operation has a final result.

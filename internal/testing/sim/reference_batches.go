@@ -142,7 +142,8 @@ func (w *referenceModel) checkOutcome(
 	case outcome.Code == leasepb.Code_IDEMPOTENCY_MISMATCH, outcome.Code == leasepb.Code_INVALID:
 		s.reportViolation("R31: %v is well-formed, and gets %s: %s", id, outcome.Code, outcome.Detail)
 	case outcome.Repeated != isDecided:
-		s.reportViolation("R31: %v gets {%v} in group %d, after {%v} in group %d", id, outcome, r.id, first.outcome, first.group)
+		s.reportViolation("R31: %v gets {%v} in group %d, after {%v} in group %d",
+			id, outcome, r.id, first.outcome, first.group)
 	case isDecided:
 		w.checkReplay(r, id, op, outcome, events)
 	case outcome.NodeRefusal != op.NodeRefusal || op.NodeRefusal != 0 && outcome.Code != leasepb.Code_REFUSED_BY_NODE:
@@ -150,7 +151,8 @@ func (w *referenceModel) checkOutcome(
 	default:
 		// The state machine reuses the memory of an outcome.
 		w.decisions[id] = decision{group: r.id, outcome: &leasepb.BatchOutcome{
-			Code: outcome.Code, NodeRefusal: outcome.NodeRefusal, Lease: bytes.Clone(outcome.Lease), Token: outcome.Token,
+			Code: outcome.Code, NodeRefusal: outcome.NodeRefusal,
+			Lease: bytes.Clone(outcome.Lease), Token: outcome.Token,
 		}}
 		return true
 	}

@@ -492,7 +492,7 @@ func (w *referenceModel) checkGroupsEmpty() error {
 			continue
 		}
 		st := w.groupRecords[id].fullState.Stats()
-		st.IdempotencyKeys, st.Bytes, st.Lanes, st.LaneBytes = 0, 0, 0, 0
+		st.IdempotencyKeys, st.KeyBytes, st.Bytes, st.Lanes, st.LaneBytes = 0, 0, 0, 0, 0
 		if st != (lease.Stats{}) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
 		}

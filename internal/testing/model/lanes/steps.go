@@ -38,7 +38,8 @@ func allArrivals() (all []describedArrival) {
 					text := fmt.Sprintf("the %s of batch %d reaches %c, %s", name, sequence, 'A'+g, c.text)
 					all = append(all, describedArrival{
 						arrival{sequence, uint8(position), g, c},
-						model.Chosen(text + "; the response is lost"), model.Chosen(text + "; the client gets the response"),
+						model.Chosen(text + "; the response is lost"),
+						model.Chosen(text + "; the client gets the response"),
 					})
 				}
 			}
@@ -65,7 +66,8 @@ func (x *stepper) clientSteps() {
 	x.Step(isOpen && x.without == Abandons, model.Chosen("the client sends its batch again"), func(s *state) {
 		s.currentBatch().flightLeft = flightMinutes
 	})
-	x.Step(from.isOpen(release) && x.without == WholeIsNoEnd, model.Chosen("a node refuses the request"), func(s *state) {
+	trustsRefusal := from.isOpen(release) && x.without == WholeIsNoEnd
+	x.Step(trustsRefusal, model.Chosen("a node refuses the request"), func(s *state) {
 		s.currentBatch().operations[release].told = refused
 	})
 	for i, b := range from.batches {
