@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"lockd/api"
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -74,7 +75,8 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 		m.Position, m.Namespace, m.Lock = uint32(i), string(op.Namespace), string(op.Lock)
 		if op.kind == batchAcquire {
 			m.Mode, m.Permits, m.Limit = leasepb.Mode(op.Mode), int64(op.Permits), int64(op.Limit)
-			if x.caller.MustMay(access.Lock, m.Namespace, m.Lock) != nil {
+			op.isForbidden = x.caller.MustMay(access.Lock, m.Namespace, m.Lock) != nil
+			if op.isForbidden {
 				m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_FORBIDDEN
 			}
 			sent = append(sent, m)
@@ -145,6 +147,10 @@ func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchR
 		results = results[1:]
 		if op.outcome.GetRepeated() && op.outcome.Code == leasepb.Code_LOCK_HELD {
 			op.err = errHeldBefore
+		}
+		if op.isForbidden && op.isGranted() {
+			// An earlier send was granted, so a refusal would not be final. But the secret needs the rule.
+			op.err = api.ErrOutcomeUnknown
 		}
 		// The refusal may be that of an earlier send, at another node.
 		switch op.outcome.GetNodeRefusal() {

@@ -69,3 +69,15 @@ func TestRevocationDuringABatchWithholdsItsGrants(t *testing.T) {
 		}
 	}
 }
+
+func TestRetryAfterTheRemovalOfARuleGetsNoSecret(t *testing.T) {
+	replayed := lease.BatchResult{Group: 1, Outcome: &leasepb.BatchOutcome{Lease: fakeID[:], Token: 3, Repeated: true}}
+	token, known := tokenFor(1, "ci", "lock:jobs")
+	svc := answerBatchWith(replayed, replayed)
+	svc.policy = policyOf(known)
+	a := prepare(t, svc).call("POST", batchPath, batchBody(testLane, acquireOpIn("other"), acquireOp), bearer(token)...)
+	a.wantCodes("outcome_unknown ok")
+	if withheld := a.batchResults()[0]; withheld.Lease != "" || withheld.Token != 0 {
+		t.Errorf("a caller without the rule got %+v", withheld)
+	}
+}

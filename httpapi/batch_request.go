@@ -66,6 +66,8 @@ type batchOperation struct {
 	// acquireMember and releaseMember name a given member that only this kind of operation has.
 	acquireMember, releaseMember string
 	hasSecret                    bool
+	// isForbidden is set for an acquire whose rule the caller lacks at this node.
+	isForbidden bool
 
 	// err is why the operation fails. If it is set before the batch is executed, no group sees the operation.
 	err     error

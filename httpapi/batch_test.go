@@ -102,7 +102,7 @@ func TestRecordedOutcomesWinOverThisNode(t *testing.T) {
 		lease.BatchResult{Group: 1, Err: api.ErrOutcomeUnknown},
 	)
 	svc.policy = policyOf(known)
-	body := batchBody(testLane, acquireOp, acquireOp, acquireOpIn("other"), forgedReleaseOp)
+	body := batchBody(testLane, acquireOp, acquireOp, acquireOp, forgedReleaseOp)
 	a := prepare(t, svc).call("POST", batchPath, body, bearer(token)...)
 	a.wantCodes("forbidden quota_exceeded ok outcome_unknown")
 	if got := a.batchResults()[2]; got != (api.BatchResult{Group: 2, Lease: fakeLeaseSecret, Token: 3, Repeated: true}) {
