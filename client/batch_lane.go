@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptrace"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,12 @@ type lane struct {
 	id       string // yields the secrets of leases, so it must not appear in errors
 	sequence uint64
 }
+
+// lanePattern matches the id of a lane.
+var lanePattern = regexp.MustCompile(`[A-Z2-7]{26,}`)
+
+// hideLanes is hideSecrets for a text that may quote a batch.
+func hideLanes(text string) string { return lanePattern.ReplaceAllString(text, "(secret)") }
 
 // batch is a request that is sent unchanged until each of its calls is settled.
 type batch struct {
@@ -44,6 +51,8 @@ type batch struct {
 	waiting   int  // calls that are not settled
 	isInDoubt bool // a send may have applied operations without returning their results
 	refusals  int  // of the whole request, which a retry at the same node would not change
+	// wasFailedByProxy is set if the last response has not come from a node.
+	wasFailedByProxy bool
 }
 
 // batchResponse is the outcome of one send.
@@ -192,6 +201,14 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		}
 		sent.refusals++
 	}
+	if e, ok := errors.AsType[*Error](failure); ok {
+		sent.wasFailedByProxy = e.Code == ""
+	}
+	// "Unavailable" may be the response to a proxy's retry, after its first send was applied. The ordinary route would
+	// then report a released lock as lost. It needs a leader too, so a release gains nothing there.
+	if codeOf(failure) == api.Unavailable && sent.hasWaitingRelease() {
+		sent.isInDoubt = true
+	}
 	if failure == nil || !sent.isInDoubt {
 		if failure != nil && sent.waiting == waitingBefore {
 			sent.queue.pausedUntil = now + failedBatchPause
@@ -208,6 +225,13 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	}
 	sent.reportFailure(failure)
 	return failure
+}
+
+// hasWaitingRelease reports whether a release is not settled. batcher.mu is held.
+func (sent *batch) hasWaitingRelease() bool {
+	return slices.ContainsFunc(sent.calls, func(call *batchCall) bool {
+		return !call.isSettled && call.operation.Op == api.BatchRelease
+	})
 }
 
 // deliver settles the calls that have final results. It returns one of the other results, or nil. b.mu is held.
@@ -251,8 +275,8 @@ func (sent *batch) reportFailure(failure error) {
 func (b *batcher) abandon(sent *batch, now time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if sent.waiting > 0 {
-		b.pausedUntil = now + refusedBatchPause // a proxy may drop all requests to the route
+	if sent.waiting > 0 || sent.wasFailedByProxy {
+		b.pausedUntil = now + refusedBatchPause // a proxy may drop or fail all requests to the route
 	}
 	sent.finish(true)
 }
