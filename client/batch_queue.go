@@ -28,6 +28,8 @@ const (
 	maxContendedLocks = 1 << 12
 	// maxBatchNameBytes bounds the names in a batch, so that its body stays small.
 	maxBatchNameBytes = 32 << 10
+	// maxYieldTime bounds for how long a sender lets other goroutines run, because a turn can be long in a busy program.
+	maxYieldTime = time.Millisecond
 
 	// contentionPause is how long a lock is not tried in a batch after a call has found it held.
 	contentionPause = time.Second
@@ -153,8 +155,25 @@ func (b *batcher) drain(q *batchQueue) {
 	for next := b.take(q); next != nil; next = b.take(q) {
 		b.send(next)
 		if len(next.calls) > 1 {
-			runtime.Gosched() // the callers that have just got their results may add their next calls
+			b.yieldToCallers(q)
 		}
+	}
+}
+
+// yieldToCallers lets the callers that have just got their results add their next calls. Otherwise they split into two
+// halves that take turns, and the cluster pays for more batches. It never sleeps, and returns as soon as a turn of the
+// scheduler has added no call.
+func (b *batcher) yieldToCallers(q *batchQueue) {
+	began := time.Now()
+	for before := -1; time.Since(began) < maxYieldTime; {
+		b.mu.Lock()
+		queued := len(q.calls)
+		b.mu.Unlock()
+		if queued == before || queued >= api.MaxBatchOperations {
+			return
+		}
+		before = queued
+		runtime.Gosched()
 	}
 }
 
