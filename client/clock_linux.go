@@ -14,10 +14,10 @@ func newClock() func() time.Duration {
 	if _, errno := readBoottime(); errno != 0 { // a sandbox may forbid the call, and does so always
 		return newTimeOfDayClock().read
 	}
-	return func() time.Duration {
+	return newCachedClock(func() time.Duration {
 		now, _ := readBoottime()
 		return now
-	}
+	}).read
 }
 
 // readBoottime returns the time since the machine was started.
