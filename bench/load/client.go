@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
-
 	"lockd/api"
 	"lockd/client"
 )
@@ -39,7 +37,8 @@ type benchClient struct {
 	nextLock        int
 	usePair         func(context.Context) error // set for another service than lockd
 
-	latencies        []*hdrhistogram.Histogram // by index in workloadKind.operationNames
+	latencies        *latencyRecorder
+	measuredRounds   uint64 // how often it has recorded the first operation of the workload
 	longestWait      time.Duration
 	longestOperation time.Duration
 	errorCounts      map[string]int
@@ -50,7 +49,7 @@ type benchClient struct {
 func newBenchClient(r *benchRun, index int, addrs []string) *benchClient {
 	c := &benchClient{
 		run: r, index: index, addrs: addrs, currentAddr: addrs[index%len(addrs)], connection: connection{credentials: r.credentials},
-		namespace: clientNamespace(r.runID, index), latencies: newHistograms(len(r.workloadKind.operationNames)), errorCounts: map[string]int{},
+		namespace: clientNamespace(r.runID, index), latencies: r.recorderFor(index), errorCounts: map[string]int{},
 	}
 	switch {
 	case r.workloadKind.sharesNamespaces:
@@ -138,19 +137,22 @@ func (c *benchClient) recordOperation(operation int, start time.Time) time.Time 
 		c.longestOperation = max(c.longestOperation, now.Sub(start))
 	}
 	if phase == phaseMeasuring {
-		_ = c.latencies[operation].RecordValue(int64(min(now.Sub(start), maxLatency))) // fails only above it
+		c.latencies.record(operation, now.Sub(start))
+		if operation == 0 {
+			c.measuredRounds++
+		}
 	}
 	return now
 }
 
 // recordAcquire records an acquire that began at start, and returns the current time.
 func (c *benchClient) recordAcquire(start time.Time) time.Time {
-	return c.recordOperation(len(c.latencies)-2, start)
+	return c.recordOperation(len(c.latencies.histograms)-2, start)
 }
 
 // recordRelease records a release, and its pair if the workload counts pairs.
 func (c *benchClient) recordRelease(pairStart, start time.Time) {
-	release := len(c.latencies) - 1
+	release := len(c.latencies.histograms) - 1
 	c.recordOperation(release, start)
 	if release > 1 {
 		c.recordOperation(0, pairStart)

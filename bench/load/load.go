@@ -159,6 +159,7 @@ type benchRun struct {
 	workloadKind   workloadKind
 	exclusions     [contendedLockCount]exclusionChecker // one for each shared lock
 	clients        []*benchClient
+	recorders      []*latencyRecorder
 }
 
 func measureRun(ctx context.Context, c Config, id, target string) (*Report, error) {

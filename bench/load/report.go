@@ -89,15 +89,17 @@ func newReport(c Config, targetNodes string, run *benchRun, before, after resour
 	k := run.workloadKind
 	sums := newHistograms(len(k.operationNames))
 	served, longest := Fairness{LeastGrants: ^uint64(0)}, time.Duration(0)
-	for _, client := range run.clients {
+	for _, recorder := range run.recorders {
 		for i := range sums {
-			sums[i].Merge(client.latencies[i])
+			sums[i].Merge(recorder.histograms[i])
 		}
+	}
+	for _, client := range run.clients {
 		for code, n := range client.errorCounts {
 			r.ErrorCounts[code] += n
 		}
 		r.LostExclusions += client.lostExclusions + client.exclusions[0].lostCount() + client.exclusions[1].lostCount()
-		grants := uint64(client.latencies[0].TotalCount())
+		grants := client.measuredRounds
 		served.MostGrants, served.LeastGrants = max(served.MostGrants, grants), min(served.LeastGrants, grants)
 		longest = max(longest, client.longestWait)
 		r.LongestMillis = max(r.LongestMillis, toMillis(float64(client.longestOperation)))
@@ -117,17 +119,6 @@ func newReport(c Config, targetNodes string, run *benchRun, before, after resour
 }
 
 func toMillis(nanoseconds float64) float64 { return nanoseconds / 1e6 }
-
-// maxLatency is more than any wait takes.
-const maxLatency = 20 * time.Minute
-
-// newHistograms returns histograms of nanoseconds. Their errors are below 1 %.
-func newHistograms(count int) (all []*hdrhistogram.Histogram) {
-	for range count {
-		all = append(all, hdrhistogram.New(1, int64(maxLatency), 2))
-	}
-	return all
-}
 
 func newOperationStats(name string, h *hdrhistogram.Histogram, seconds float64) OperationStats {
 	at := func(percentile float64) float64 { return toMillis(float64(h.ValueAtPercentile(percentile))) }
