@@ -56,6 +56,7 @@ type Shard struct {
 	// checkedCommands are those that CheckEntry has decoded and Apply has not used yet, by the address of
 	// the entry's data, which never change.
 	checkedCommands map[*byte]*leasepb.Command
+	checkedBytes    int // of their entries
 }
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
@@ -71,26 +72,30 @@ func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *Pr
 
 // Bounds for Shard.checkedCommands. An entry that arrives twice or is replaced is never applied.
 const (
-	maxCheckedCommands     = 512
-	maxCheckedCommandBytes = 2 << 10
+	maxCheckedCommands = 512
+	maxCheckedBytes    = 1 << 20
 )
 
 // CheckEntry implements consensus.StateMachine.
 func (s *Shard) CheckEntry(data []byte) error {
-	if len(s.checkedCommands) == maxCheckedCommands {
-		clear(s.checkedCommands)
-	}
 	cmd, err := lease.DecodeCommand(data)
-	if err == nil && len(data) <= maxCheckedCommandBytes {
-		s.checkedCommands[&data[0]] = cmd
+	if err != nil {
+		return err
 	}
-	return err
+	if len(s.checkedCommands) == maxCheckedCommands || s.checkedBytes+len(data) > maxCheckedBytes {
+		clear(s.checkedCommands)
+		s.checkedBytes = 0
+	}
+	s.checkedCommands[&data[0]] = cmd
+	s.checkedBytes += len(data)
+	return nil
 }
 
 // decodeEntry returns the command of an entry with data.
 func (s *Shard) decodeEntry(data []byte) (*leasepb.Command, error) {
 	if cmd := s.checkedCommands[&data[0]]; cmd != nil {
 		delete(s.checkedCommands, &data[0])
+		s.checkedBytes -= len(data)
 		return cmd, nil
 	}
 	return lease.DecodeCommand(data)
