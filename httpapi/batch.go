@@ -15,9 +15,15 @@ const batchPath = "/v1/batch"
 var errBatchRate = fmt.Errorf("%w: the caller has sent too many requests per second to a node, "+
 	"and each acquire counts as one; wait a moment, and send it in a new batch", lease.ErrQuotaExceeded)
 
+// errHeldInBatch replaces the advice of the other routes to wait longer, which a batch cannot.
+var errHeldInBatch = lease.ResultError(&leasepb.Result{
+	Code:   leasepb.Code_LOCK_HELD,
+	Detail: "it has a holder, a queue or a lock-delay; try a new batch later, or wait with a single acquire",
+})
+
 // errHeldBefore explains a replayed refusal, whose detail the lane has not recorded.
 var errHeldBefore = lease.ResultError(&leasepb.Result{
-	Code: leasepb.Code_LOCK_HELD, Detail: "others had it when this batch first arrived; try again in a new batch",
+	Code: leasepb.Code_LOCK_HELD, Detail: "it was not free when this batch first arrived; try again in a new batch",
 })
 
 // executeBatch returns an error only if it has carried out no operation, or if the response cannot be sent.
@@ -87,7 +93,7 @@ func (x *requestContext) authorizeOperations(ops batchOperations, secrets *lease
 		case nil:
 			ids[i] = id
 			m.Lease = ids[i][:]
-		case errNoSuchLease:
+		case errNoSuchLease, errOnlyLeaseID:
 			m.NodeRefusal = leasepb.NodeRefusal_NODE_REFUSAL_SECRET
 		default: // this node cannot judge the secret yet, which must not become final
 			op.err = err
@@ -145,8 +151,11 @@ func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchR
 		}
 		op.group, op.outcome, op.err = results[0].Group, results[0].Outcome, results[0].Err
 		results = results[1:]
-		if op.outcome.GetRepeated() && op.outcome.Code == leasepb.Code_LOCK_HELD {
-			op.err = errHeldBefore
+		if op.outcome.GetCode() == leasepb.Code_LOCK_HELD {
+			op.err = errHeldInBatch
+			if op.outcome.Repeated {
+				op.err = errHeldBefore
+			}
 		}
 		if op.isForbidden && op.isGranted() {
 			// An earlier send was granted, so a refusal would not be final. But the secret needs the rule.
@@ -160,7 +169,7 @@ func (x *requestContext) takeResults(ops batchOperations, results []lease.BatchR
 		case leasepb.NodeRefusal_NODE_REFUSAL_RATE:
 			op.err = errBatchRate
 		case leasepb.NodeRefusal_NODE_REFUSAL_SECRET:
-			op.err = errNoSuchLease
+			op.err = invalidSecretError(string(op.secret))
 		}
 		x.namespace, isOneGroup = string(op.Namespace), isOneGroup && op.group == firstGroup
 	}

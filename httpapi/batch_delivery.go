@@ -61,6 +61,9 @@ func (x *requestContext) writeBatchResults(ops batchOperations, secrets *leasePr
 		case op.err != nil:
 			err, p := op.err, problemFor(op.err)
 			x.server.countRefusal(&x.caller.Caller, x.clientAddress, x.requestID, err, p)
+			if count := x.server.cfg.CountBatchFailure; count != nil {
+				count(string(batchKindNames[op.kind]), p.code)
+			}
 			if p.statusCode == http.StatusInternalServerError {
 				unexpected, err = err, errInternal
 			}

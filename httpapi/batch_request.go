@@ -84,6 +84,9 @@ const (
 	batchRelease
 )
 
+// batchKindNames has no name for an operation without a valid kind.
+var batchKindNames = [...]api.BatchOp{batchAcquire: api.BatchAcquire, batchRelease: api.BatchRelease}
+
 const batchKindForm = `must be "acquire" or "release"`
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -170,7 +173,7 @@ func (op *batchOperation) decode(d *jsontext.Decoder) error {
 func (op *batchOperation) setMember(name []byte, value jsontext.Value) error {
 	var (
 		text    encoding.TextUnmarshaler
-		integer *number
+		integer numberParser
 		refusal string
 	)
 	acquireMember, releaseMember := op.acquireMember, op.releaseMember

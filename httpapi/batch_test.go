@@ -166,3 +166,40 @@ func TestBatchInOneGroupNamesItsLeader(t *testing.T) {
 		}
 	}
 }
+
+func TestLockHeldInABatchAdvisesNoLongerWait(t *testing.T) {
+	outcome := &leasepb.BatchOutcome{Code: leasepb.Code_LOCK_HELD}
+	svc := answerBatchWith(lease.BatchResult{Group: 1, Outcome: outcome, Err: heldError()})
+	a := prepare(t, svc).call("POST", batchPath, batchBody("", acquireOp))
+	if a.wantCodes("lock_held"); !strings.Contains(a.text, "lock-delay; try a new batch") {
+		t.Errorf("got %s", a.text)
+	}
+}
+
+func TestReleaseWithAnIDSaysThatTheSecretIsMissing(t *testing.T) {
+	n := prepare(t, new(fakeService))
+	batch := n.call("POST", batchPath, batchBody("", releaseOpWith(fakeID.String())))
+	batch.wantCodes("lease_not_found")
+	single := n.call("POST", "/v1/namespaces/jobs/locks/a/release", `{"lease":"`+fakeID.String()+`"}`)
+	single.wantProblem(http.StatusNotFound, "lease_not_found")
+	for _, a := range []*answered{batch, single} {
+		if !strings.Contains(a.text, "its secret is missing") {
+			t.Errorf("got %s", a.text)
+		}
+	}
+}
+
+func TestFailedOperationsAreCounted(t *testing.T) {
+	token, known := tokenFor(1, "ci", "lock:jobs")
+	var got []string
+	n := prepare(t, &fakeService{policy: policyOf(known)}, func(c *Config) {
+		c.Quotas.RequestsPerSecond = 3
+		c.CountBatchFailure = func(op, code string) { got = append(got, op+":"+code) }
+	})
+	body := batchBody("", acquireOp, acquireOpIn("other"), forgedReleaseOp, acquireOp, releaseOp, `{}`)
+	n.call("POST", batchPath, body, bearer(token)...).wantStatus(http.StatusOK)
+	want := []string{"acquire:forbidden", "release:lease_not_found", "acquire:quota_exceeded", ":invalid_request"}
+	if !slices.Equal(got, want) {
+		t.Errorf("counted %q, want %q", got, want)
+	}
+}

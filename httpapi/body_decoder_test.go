@@ -28,7 +28,7 @@ func TestStrictBodies(t *testing.T) {
 		"trailing comma":               {`{"ttl":"5s",}`, "body"},
 		"comment":                      {`{/**/}`, "body"},
 		"single quotes":                {`{'ttl':"5s"}`, "body"},
-		"byte order mark":              {"\ufeff{}", "body"},
+		"late byte order mark":         {"{\ufeff}", "body"},
 		"unknown field":                {`{"tll":"5s"}`, "tll"},
 		"unknown field that is null":   {`{"tll":null}`, "tll"},
 		"given and null":               {`{"ttl":"5s","ttl":null}`, "ttl"},
@@ -238,4 +238,45 @@ func TestBodyCutOff(t *testing.T) {
 	n := start(t, new(fakeService))
 	conn := n.raw("POST " + acquirePath + " HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nzz\r\n")
 	readAnswer(t, conn).wantInvalid("body")
+}
+
+func TestWrongNumbersShowTheirOwnBounds(t *testing.T) {
+	n := prepare(t, new(fakeService))
+	for member, want := range map[string]string{
+		`"limit":"3"`:     "limit must be a whole number from 1 to 1000000, without quotes",
+		`"limit":2000000`: "limit must be a whole number from 1 to 1000000",
+		`"permits":-1`:    "permits must be a whole number from 1 to 1000000",
+	} {
+		operation := acquireWith + `"mode":"permit",` + member + `}`
+		for _, a := range []*answered{
+			n.call("POST", acquirePath, `{"mode":"permit",`+member+`}`),
+			n.call("POST", multiAcquire, `{"locks":[{"namespace":"jobs","lock":"a","mode":"permit",`+member+`}]}`),
+			n.call("POST", batchPath, batchBody("", operation)),
+		} {
+			if !strings.Contains(a.text, want+`"`) {
+				t.Errorf("%s: got %s, want %q", member, a.text, want)
+			}
+		}
+	}
+	a := n.call("POST", "/v1/namespaces/jobs/locks/a/release", `{"token":"7"}`)
+	if a.wantInvalid("token"); !strings.Contains(a.text, "without quotes") {
+		t.Errorf("got %s", a.text)
+	}
+}
+
+func TestByteOrderMarksAreIgnored(t *testing.T) {
+	n := prepare(t, new(fakeService))
+	for _, marks := range []string{"\ufeff", "\ufeff\ufeff"} {
+		body := marks + "{\"owner\":\"\ufeffme\"}\r\n"
+		if got := n.call("POST", acquirePath, body).object()["owner"]; got != "\ufeffme" {
+			t.Errorf("the owner is %q", got)
+		}
+		n.call("POST", acquirePath, marks).wantStatus(http.StatusOK)
+		n.call("POST", batchPath, marks+batchBody("", acquireOp)).wantCodes("ok")
+	}
+	n.call("POST", "/v1/namespaces/jobs/locks/a/force-release", "\ufeff\ufeff"+`{"reason":"stuck job"}`).
+		wantStatus(http.StatusOK)
+	if !strings.Contains(n.audit.String(), "stuck job") {
+		t.Errorf("the audit log lacks the reason: %s", n.audit.String())
+	}
 }

@@ -62,11 +62,11 @@ func FuzzBody(f *testing.F) {
 			}
 			return
 		}
-		if len(body) == 0 {
-			return
-		}
 		if len(body) > b.limit {
 			t.Errorf("%s: accepted %d bytes", b.name, len(body))
+		}
+		if body = bytes.TrimLeft(body, byteOrderMark); len(body) == 0 {
+			return
 		}
 		var members map[string]any
 		if err := json.Unmarshal(body, &members); err != nil {
@@ -183,7 +183,7 @@ func FuzzLease(f *testing.F) {
 		if err == nil && text != p.leaseSecret(id) {
 			t.Errorf("%q is accepted for %v", text, id)
 		}
-		if err != nil && !errors.Is(err, errNoSuchLease) && err != errNewerLeaseKey {
+		if err != nil && !errors.Is(err, errNoSuchLease) && err != errOnlyLeaseID && err != errNewerLeaseKey {
 			t.Error(err)
 		}
 	})

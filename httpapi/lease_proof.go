@@ -27,9 +27,21 @@ const (
 	leaseSecretLength = leaseIDLength + 1 + proofLength // the same
 )
 
-// errNoSuchLease is returned for every secret without a valid proof.
+// errNoSuchLease is returned for every secret with a wrong proof.
 var errNoSuchLease = fmt.Errorf("%w: it never existed, has ended, cannot be renewed after a restore, "+
 	"or its secret is not as it was given out; make a new one", lease.ErrLeaseNotFound)
+
+// errOnlyLeaseID is returned for an id in the place of a secret, whether or not the lease exists.
+var errOnlyLeaseID = fmt.Errorf("%w: this is only the id of a lease, and its secret is missing; "+
+	"send the whole value of \"lease\" as it was given out, with the part after the dot", lease.ErrLeaseNotFound)
+
+// invalidSecretError explains the refusal of a secret without a valid proof.
+func invalidSecretError(secret string) error {
+	if _, err := lease.ParseID(secret); err == nil {
+		return errOnlyLeaseID
+	}
+	return errNoSuchLease
+}
 
 // errNewerLeaseKey is returned for a secret with the number of a key that this node does not
 // know yet. To refuse it as wrong would take the locks from a client that another node has
@@ -66,7 +78,7 @@ func (p *leaseProofs) appendSecret(b []byte, id lease.ID) []byte {
 // verifySecret returns the id in a secret if the proof is valid.
 func (p *leaseProofs) verifySecret(secret string) (lease.ID, error) {
 	if len(secret) < leaseSecretLength || secret[leaseIDLength] != '.' {
-		return lease.ID{}, errNoSuchLease
+		return lease.ID{}, invalidSecretError(secret)
 	}
 	id, err := lease.ParseID(secret[:leaseIDLength])
 	if err != nil {

@@ -17,9 +17,9 @@ var lockActions = []string{"acquire", "release", "verify", "force-release"}
 
 // requestedMode is how a lock is asked for.
 type requestedMode struct {
-	Mode    lockMode `json:"mode"`
-	Permits number   `json:"permits"`
-	Limit   number   `json:"limit"`
+	Mode    lockMode    `json:"mode"`
+	Permits permitCount `json:"permits"`
+	Limit   permitCount `json:"limit"`
 }
 
 // checkAndFillDefaults checks the combination of mode, permits and limit, and sets the
@@ -35,7 +35,7 @@ func (p *requestedMode) checkAndFillDefaults(prefix string) error {
 		p.Permits = 1
 		return nil
 	}
-	if p.Limit == 0 || p.Limit > lease.MaxPermitLimit {
+	if p.Limit == 0 {
 		return invalidFieldf(prefix+"limit", `is needed with mode "permit", from 1 to %d`, lease.MaxPermitLimit)
 	}
 	if p.Permits == 0 {

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 )
 
@@ -57,7 +59,10 @@ func (x *requestContext) decodeBody(r *http.Request, limit int, req any) error {
 	return invalidBody(json.Unmarshal(x.body.Bytes(), req, json.RejectUnknownMembers(true)))
 }
 
-// readBody reads the body of r into x.body, at most limit bytes.
+// byteOrderMark begins the UTF-8 files that some editors and shells save.
+const byteOrderMark = "\ufeff"
+
+// readBody reads the body of r into x.body, at most limit bytes, and drops leading byte order marks.
 func (x *requestContext) readBody(r *http.Request, limit int) error {
 	x.body.Reset()
 	if r.ContentLength == 0 {
@@ -75,6 +80,10 @@ func (x *requestContext) readBody(r *http.Request, limit int) error {
 	}
 	if err != nil {
 		return invalidField("body", "could not be read to its end: "+err.Error())
+	}
+	// An audited body is read twice. If a mark remained, the handler would see members that the audit log has missed.
+	for bytes.HasPrefix(x.body.Bytes(), []byte(byteOrderMark)) {
+		x.body.Next(len(byteOrderMark))
 	}
 	return nil
 }
@@ -201,16 +210,42 @@ type number uint64
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (n *number) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return decodeNumber(n, d)
+}
+
+func (n *number) parse(digits jsontext.Value) error { return parseNumber(n, digits, maxSafeInteger) }
+
+// permitCount is a number of permits, or their limit.
+type permitCount number
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (n *permitCount) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	return decodeNumber(n, d)
+}
+
+func (n *permitCount) parse(digits jsontext.Value) error {
+	return parseNumber(n, digits, lease.MaxPermitLimit)
+}
+
+// numberParser is a type of number that knows its bounds.
+type numberParser interface {
+	parse(digits jsontext.Value) error
+}
+
+func decodeNumber(to numberParser, d *jsontext.Decoder) error {
 	digits, err := d.ReadValue()
 	if err != nil || digits.Kind() == 'n' {
 		return err
 	}
-	return n.parse(digits)
+	return to.parse(digits)
 }
 
-func (n *number) parse(digits jsontext.Value) error {
-	parsed, err := parseUint("", string(digits), 1, maxSafeInteger)
-	*n = number(parsed)
+func parseNumber[T ~uint64](to *T, digits jsontext.Value, most uint64) error {
+	if digits.Kind() == '"' {
+		return invalidFieldf("", "must be a whole number from 1 to %d, without quotes", most)
+	}
+	parsed, err := parseUint("", string(digits), 1, most)
+	*to = T(parsed)
 	return err
 }
 

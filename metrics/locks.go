@@ -95,6 +95,12 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	m.batchSizes = newHistogramVec(reg, "lockd_batch_operations",
 		"Acquires and releases in each batch that this node has served, without malformed ones.",
 		prometheus.ExponentialBuckets(1, 2, 9)).WithLabelValues()
+	m.batchFailures = newCounterVec(reg, "lockd_batch_failures_total",
+		"Operations of batches that failed within a response of status 200, by the code of their result.", "op", "code")
+	// The node's own refusals are not in lockd_acquires_total, so alerts need these to be 0 from the start.
+	for _, code := range []string{"forbidden", "unauthenticated", "quota_exceeded"} {
+		m.batchFailures.WithLabelValues("acquire", code)
+	}
 	m.withdrawals = newCounterVec(reg, "lockd_withdrawals_total",
 		"Withdrawals of acquires that this node has confirmed. They do not count as acquires.").WithLabelValues()
 }
@@ -125,6 +131,11 @@ func (m *Metrics) ObserveRelease(namespace string, reason ReleaseReason, held ti
 
 // ObserveBatch records the size of a batch. Its acquires need ObserveAcquire too.
 func (m *Metrics) ObserveBatch(operations int) { m.batchSizes.Observe(float64(operations)) }
+
+// CountBatchFailure counts an operation of a batch whose result has an error code.
+func (m *Metrics) CountBatchFailure(op, code string) {
+	m.batchFailures.WithLabelValues(op, code).Inc()
+}
 
 // CountWithdrawal counts a withdrawal that has taken effect.
 func (m *Metrics) CountWithdrawal() { m.withdrawals.Inc() }

@@ -35,6 +35,7 @@ type Metrics struct {
 	requestDurations  *prometheus.HistogramVec
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
 	batchSizes        prometheus.Observer
+	batchFailures     *prometheus.CounterVec
 	withdrawals       prometheus.Counter
 	namedNamespaces   map[string]*namespaceMetrics // never changed
 	otherNamespaces   *namespaceMetrics

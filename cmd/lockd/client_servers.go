@@ -76,8 +76,9 @@ func newClientServers(c Config, l clientListeners, e exposure, node *sharding.No
 		RouteObserver: func(method, route string) httpapi.Observer {
 			return m.Route(method, route).ObserveRequest
 		},
-		MetricsPage: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
-		WebPages:    func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
+		CountBatchFailure: m.CountBatchFailure,
+		MetricsPage:       promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
+		WebPages:          func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
 		Config: guard.Config{
 			Logger:          logger.With().Str("part", "http").Logger(),
 			NodeHostnames:   c.ownHostnames(l[0].Addr().String()),

@@ -50,6 +50,8 @@ func TestBatchesAreCountedByOperation(t *testing.T) {
 	execute(4, answeringBatches{err: &api.UnavailableError{}})
 	execute(5, answeringBatches{err: lease.ErrNotBatchable})
 
+	metered.metrics.CountBatchFailure("acquire", "forbidden")
+
 	families, err := reg.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -70,6 +72,7 @@ func TestBatchesAreCountedByOperation(t *testing.T) {
 		"lockd_acquires_total  granted": 2, "lockd_acquires_total  held": 1, "lockd_acquires_total  unknown": 1,
 		"lockd_acquires_total  refused": 1, "lockd_acquires_total  unavailable": 3,
 		"lockd_quota_refusals_total group_bytes": 1, "lockd_batch_operations": 12,
+		"lockd_batch_failures_total forbidden acquire": 1,
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
