@@ -209,9 +209,13 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	if codeOf(failure) == api.Unavailable && sent.hasWaitingRelease() {
 		sent.isInDoubt = true
 	}
+	if failure != nil && sent.queue == b.overflow {
+		b.overflow.pausedUntil = max(b.overflow.pausedUntil, now+refusedBatchPause) // one group may have delayed others
+		b.overflow.flush()
+	}
 	if failure == nil || !sent.isInDoubt {
 		if failure != nil && sent.waiting == waitingBefore {
-			sent.queue.pausedUntil = now + failedBatchPause
+			sent.queue.pausedUntil = max(sent.queue.pausedUntil, now+failedBatchPause)
 			sent.queue.flush()
 		}
 		b.idleLanes = append(b.idleLanes, sent.lane)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"slices"
@@ -52,7 +53,10 @@ type batcher struct {
 	byGroup     map[uint64]*batchQueue
 	// unknown has a queue for each namespace whose group no result has named yet, while it has calls. In a shared
 	// queue, they could wait behind a group without a leader.
-	unknown     map[string]*batchQueue
+	unknown map[string]*batchQueue
+	// overflow is shared by the unknown namespaces beyond maxUnknownNamespaces. A request for each of their calls could
+	// overload the cluster when a large program starts, and would not reveal their groups. It pauses after any failure.
+	overflow    *batchQueue
 	idleLanes   []*lane                        // the last one is used next, so that the records of spare ones expire
 	contended   map[api.LockName]time.Duration // until when
 	pausedUntil time.Duration
@@ -95,6 +99,7 @@ func newBatcher(c *Client) *batcher {
 		byNamespace: make(map[string]*batchQueue),
 		byGroup:     make(map[uint64]*batchQueue),
 		unknown:     make(map[string]*batchQueue),
+		overflow:    &batchQueue{},
 		contended:   make(map[api.LockName]time.Duration),
 	}
 }
@@ -108,7 +113,7 @@ func (b *batcher) submit(ctx context.Context, now time.Duration, operation api.B
 		return nil
 	}
 	q := b.queueOf(operation.Namespace)
-	if q == nil || now < q.pausedUntil || b.isStalled(q, now) {
+	if now < q.pausedUntil || b.isStalled(q, now) {
 		return nil
 	}
 	call.queue = q
@@ -129,7 +134,7 @@ func (q *batchQueue) wantedSenders() int {
 	return 1
 }
 
-// queueOf returns the queue of a namespace, or nil if there is no room for one. b.mu is held.
+// queueOf returns the queue of a namespace. b.mu is held.
 func (b *batcher) queueOf(namespace string) *batchQueue {
 	if q := b.byNamespace[namespace]; q != nil {
 		return q
@@ -137,7 +142,7 @@ func (b *batcher) queueOf(namespace string) *batchQueue {
 	if b.unknown[namespace] == nil && len(b.unknown) < maxUnknownNamespaces {
 		b.unknown[namespace] = &batchQueue{leaderKey: namespace}
 	}
-	return b.unknown[namespace]
+	return cmp.Or(b.unknown[namespace], b.overflow)
 }
 
 // isStalled reports whether a call would wait behind a batch that is being retried, or that is at a node which other

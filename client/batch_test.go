@@ -100,7 +100,7 @@ func TestManyNamespacesNeedFewLanes(t *testing.T) {
 			running.Wait()
 		}
 		synctest.Wait()
-		if b := c.batcher; len(b.idleLanes) > maxUnknownNamespaces+2 || len(b.unknown) > 0 {
+		if b := c.batcher; len(b.idleLanes) > maxUnknownNamespaces+4 || len(b.unknown) > 0 {
 			t.Errorf("%d lanes, and %d queues of unknown groups", len(b.idleLanes), len(b.unknown))
 		}
 	})
