@@ -29,6 +29,8 @@ const (
 	maxContendedLocks = 1 << 12
 	// maxBatchNameBytes bounds the names in a batch, so that its body stays small.
 	maxBatchNameBytes = 32 << 10
+	// maxSenders bounds the batches that a queue has in flight.
+	maxSenders = 4
 	// maxYieldTime bounds for how long a sender lets other goroutines run, because a turn can be long in a busy program.
 	maxYieldTime = time.Millisecond
 
@@ -126,9 +128,12 @@ func (b *batcher) submit(ctx context.Context, now time.Duration, operation api.B
 }
 
 // wantedSenders returns how many batches may be in flight. Two callers are faster if they do not wait for each other,
-// but under load a second batch only halves the size of both.
+// but under load a second batch only halves the size of both, unless it is full.
 func (q *batchQueue) wantedSenders() int {
-	if q.lastSize <= 1 {
+	switch {
+	case len(q.calls) >= api.MaxBatchOperations:
+		return maxSenders
+	case q.lastSize <= 1:
 		return 2
 	}
 	return 1
