@@ -68,10 +68,10 @@ func parseFlags() (o options) {
 	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
 	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
 	flag.DurationVar(&o.memoryDuration, "memory-duration", 10*time.Minute, "`time` of the measurement memory")
-	flag.Float64Var(&o.scale.share, "scale-share", 0.12, "`share` of a core for each node of the measurement scale")
-	flag.DurationVar(&o.scale.period, "scale-period", 10*time.Millisecond, "`time` in which a node gets its share")
+	flag.Float64Var(&o.scale.share, "scale-share", 0.1, "`share` of a core for each node of the measurement scale")
+	flag.DurationVar(&o.scale.period, "scale-period", 20*time.Millisecond, "`time` in which a node gets its share")
 	flag.IntVar(&o.scale.groups, "scale-groups", 9, "`number` of data groups of both clusters of scale")
-	flag.IntVar(&o.scale.goroutines, "scale-goroutines", 2048, "`number` of goroutines of scale")
+	flag.IntVar(&o.scale.goroutines, "scale-goroutines", 4096, "`number` of goroutines of scale")
 	flag.IntVar(&o.scale.namespaces, "scale-namespaces", 1024, "`number` of namespaces of scale")
 	flag.Parse()
 	return o
