@@ -83,7 +83,7 @@ func TestConcurrentCallsShareRequestsAndLanes(t *testing.T) {
 				}
 			}
 		}
-		if len(lanes) > 4 || len(f.requests) > callers*rounds/20 {
+		if len(lanes) > 2*maxSenders || len(f.requests) > callers*rounds/20 {
 			t.Errorf("%d requests in %d lanes", len(f.requests), len(lanes))
 		}
 	})
