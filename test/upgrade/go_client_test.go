@@ -21,7 +21,7 @@ func (l *load) runGoProgram(ctx context.Context, random *rand.Rand) {
 	const goroutines, pairsEach = 3, 4
 	first := random.IntN(len(l.urls))
 	c := client.New(append(l.urls[first:len(l.urls):len(l.urls)], l.urls[:first]...)...)
-	c.MaxWait, c.ObserveCall = patience, l.countBatch
+	c.MaxWait, c.HTTPClient = patience, &http.Client{Transport: batchCounter{l}}
 	var workers sync.WaitGroup
 	for range goroutines {
 		locks := random.Perm(len(l.locks))[:pairsEach]
@@ -58,16 +58,21 @@ func (l *load) lockAndUnlock(c *client.Client, i int) {
 	}
 }
 
-func (l *load) countBatch(call client.Call) {
-	if call.Path != "/v1/batch" {
-		return
+// batchCounter counts the batches of a load. Client.ObserveCall does not see those that a cluster cannot take yet.
+type batchCounter struct{ load *load }
+
+func (c batchCounter) RoundTrip(r *http.Request) (*http.Response, error) {
+	response, err := http.DefaultTransport.RoundTrip(r)
+	if err != nil || r.URL.Path != "/v1/batch" {
+		return response, err
 	}
-	switch call.Status {
+	switch response.StatusCode {
 	case http.StatusOK:
-		l.servedBatches.Add(1)
+		c.load.servedBatches.Add(1)
 	case http.StatusNotFound, http.StatusConflict: // at an old node, and at a new one
-		l.refusedBatches.Add(1)
+		c.load.refusedBatches.Add(1)
 	}
+	return response, nil
 }
 
 // requireFallback checks that Go clients have tried batches, and have made all their progress without them.
