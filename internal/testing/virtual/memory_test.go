@@ -56,7 +56,8 @@ func TestMemoryBudgetOfAFollower(t *testing.T) {
 		}
 		requireRefusal(acquire(busy, 2000))
 		use := small.service().MemorySample()
-		if !use.IsFull || use.Records < budget/2 || use.Records+use.Events+use.Logs > budget {
+		const roomOfOneGroup = budget * 4 / 7 * 3 / 4 // of the part for records, the others keep up to a quarter
+		if !use.IsFull || use.Records < roomOfOneGroup || use.Records+use.Events+use.Logs > budget {
 			t.Errorf("the node uses %+v", use)
 		}
 		expect(t, acquire(quiet, 0), 200)
