@@ -33,7 +33,9 @@ func TestMemoryBudgetOfAFollower(t *testing.T) {
 				elsewhere = namespace
 			case busy == "" && leader != small:
 				busy = namespace
-			case busy != "" && !slices.Equal(hosts, c.hostsOf(busy)):
+			case busy == "":
+				time.Sleep(time.Second) // the node may lead all its groups, until the leaders are balanced
+			case !slices.Equal(hosts, c.hostsOf(busy)):
 				quiet = namespace
 			}
 		}
