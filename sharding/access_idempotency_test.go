@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"lockd/api"
 	"lockd/internal/access"
 	"lockd/internal/pki"
@@ -79,7 +81,7 @@ func TestOlderClusterGetsNoIdempotencyKey(t *testing.T) {
 		ClusterFormat: systemgroup.IdempotencyFormat - 1, AccessPolicy: &access.Policy{},
 	})
 	// This router can reach no group, so it must refuse without looking the key up.
-	r := &Router{core: core}
+	r := newRouter(core, zerolog.Nop())
 	ctx := access.WithIdempotencyKey(t.Context(), &access.IdempotencyKey{Hash: []byte("k")})
 	if _, err := r.ChangeAccess(ctx, access.Change{EndedToken: "gone"}); !errors.As(err, new(*api.NotFoundError)) {
 		t.Errorf("got %v", err)

@@ -22,6 +22,7 @@ import (
 	"lockd/consensus/storage"
 	"lockd/consensus/transport"
 	"lockd/internal/audit"
+	"lockd/internal/founding"
 	"lockd/internal/misconfig"
 	"lockd/lease"
 	"lockd/sharding/datagroup"
@@ -154,6 +155,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	founder, err := founding.Load(cfg.Store)
+	if err != nil {
+		return nil, err
+	}
 	// An existing cluster decides when it no longer needs connections without TLS.
 	if cfg.RequireTLS && adopted == 0 {
 		certificates.RequireTLS()
@@ -189,7 +194,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			}
 			return n.answerJoinRequest(ctx, from, payload)
 		},
-		Fatal: cfg.Fatal, Observer: cfg.Observer, Logger: cfg.Logger,
+		Fatal: cfg.Fatal, Observer: observeForeignCalls(cfg.Observer, founder), Logger: cfg.Logger,
 	}, cfg.Store)
 	if err != nil {
 		return nil, err
@@ -197,6 +202,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
 	n.Router = newRouter(core, cfg.Logger)
+	n.founder = founder
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
 		n.raftNode.Close()
 		return nil, err
@@ -214,6 +220,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.signalStopping = sync.OnceFunc(func() { close(n.stopping) })
 	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
+	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
 	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })
 	n.backgroundWork.Go(func() { n.adviseLeaderless(ctx) })

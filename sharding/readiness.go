@@ -75,6 +75,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 	t := n.core.AdoptedTopology.Current()
 	if t == nil {
 		add(routing.SystemGroup, "this node has not heard from a majority of its cluster yet")
+	} else if reason := n.founder.Refusal(); reason != "" {
+		add(routing.SystemGroup, reason)
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
 	for _, g := range n.sortedGroups() {

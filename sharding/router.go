@@ -10,6 +10,7 @@ import (
 	"lockd/api"
 	"lockd/consensus"
 	"lockd/internal/access"
+	"lockd/internal/founding"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -20,21 +21,25 @@ import (
 // Those with a context wait a while for the first topology of a node that has just started, and then fail.
 type Router struct {
 	core     *Core
+	founder  *founding.Guard
 	log      zerolog.Logger
 	stopping chan struct{} // closed when waiting requests must end
 }
 
 func newRouter(c *Core, log zerolog.Logger) *Router {
 	c.tokenUses.start(time.Now())
-	return &Router{core: c, log: log, stopping: make(chan struct{})}
+	return &Router{core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{})}
 }
 
 // Topology returns the topology by which this node routes, or nil before the first is adopted.
 func (r *Router) Topology() *routing.Topology { return r.core.Topology() }
 
 // awaitTopology returns the adopted topology. On a node that has just started, it waits for
-// the first one.
+// the first one. Every request begins here, so this is where a founder holds them back (R34).
 func (r *Router) awaitTopology(ctx context.Context) (*routing.Topology, error) {
+	if err := r.founder.Admit(ctx); err != nil {
+		return nil, err
+	}
 	if t := r.core.AdoptedTopology.Current(); t != nil {
 		return t, nil
 	}

@@ -67,6 +67,10 @@ type Config struct {
 	// json otherwise.
 	LogFormat string
 
+	// confirmedCluster is the id of a cluster that this node has founded on purpose: see founding.Confirm.
+	confirmedCluster string
+	// isPeerListenSet distinguishes a peer address that the operator has chosen from the default.
+	isPeerListenSet bool
 	// ignoredVariables are the names of the LOCKD_ variables that are not settings.
 	ignoredVariables []string
 	// warnings are about settings that work, but probably not as their author meant.
@@ -167,6 +171,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; default: this node alone")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"peer `addresses` of a running cluster to join, as host:port,…; one reachable node is enough")
+	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
+		"`id` from the message of a node that has stopped because members of an earlier cluster call it; lets it "+
+			"serve its new cluster")
 	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount, "`number` of data groups in a new cluster")
 	f.IntVar(&c.Cluster.ReplicationFactor, "replicas", c.Cluster.ReplicationFactor,
 		"`number` of replicas per group in a new cluster, at most one per node; 1, 3 or 5 of them vote")

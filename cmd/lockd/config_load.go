@@ -34,6 +34,8 @@ func (c *Config) load(flags *pflag.FlagSet, environ []string) error {
 	if _, isSet := settings["listen"]; !isSet && !flags.Changed("listen") && hasContainerNetwork(environ) {
 		c.Addrs.Listen = containerListen
 	}
+	_, hasPeerSetting := settings["peer-listen"]
+	c.isPeerListenSet = hasPeerSetting || flags.Changed("peer-listen")
 	err = settings.applyToFlags(flags)
 	if err == nil {
 		err = c.normalize(flags)

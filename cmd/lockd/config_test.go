@@ -96,8 +96,8 @@ func TestFlagWinsOverEnvironmentOverFileOverDefault(t *testing.T) {
 func TestEverySourceSetsEveryValue(t *testing.T) {
 	values := map[string]string{
 		"name": "n2", "data-dir": "/d", "listen": "0.0.0.0:1", "peer-listen": "0.0.0.0:2", "consul-listen": "0.0.0.0:3", "consul-namespace": "old",
-		"consul-datacenter": "west",
-		"advertise-listen":  "h:3", "advertise-peer": "h:4", "cluster": "n1=a:1,n2=b:2", "join": "a:1,b:2",
+		"consul-datacenter": "west", "confirm-new-cluster": "ID",
+		"advertise-listen": "h:3", "advertise-peer": "h:4", "cluster": "n1=a:1,n2=b:2", "join": "a:1,b:2",
 		"groups": "7", "replicas": "5", "replace-after": "3m",
 		"heartbeat": "20ms", "election": "2s", "snapshot-after": "3MiB", "max-node-bytes": "9MiB", "disk-timeout": "4m",
 		"max-group-bytes": "5MiB", "max-caller-leases": "11", "max-caller-waits": "12", "max-caller-rate": "13", "allowed-hosts": "a.example,b.example",
@@ -126,6 +126,8 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		MetricsNamespaces: []string{"jobs", "deploy"},
 		LogLevel:          "debug",
 		LogFormat:         "json",
+		confirmedCluster:  "ID",
+		isPeerListenSet:   true,
 	}
 	joining := want
 	joining.Cluster.Nodes, joining.Cluster.JoinAddrs = nil, []string{"a:1", "b:2"}

@@ -47,6 +47,9 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 	if err != nil {
 		return nil, markWrongSetting(explainStall(err))
 	}
+	if err := c.prepareFounder(store); err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
 	node, err := sharding.Open(ctx, sharding.Config{
 		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version}, Listener: peers, Store: store,

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"lockd/internal/founding"
 )
 
 // Any process can be at the address of a node: another member, a removed one, or a node of another cluster. A Hello
@@ -73,9 +75,27 @@ func (t *Transport) checkAddressee(stream grpc.ServerStream, to addressee) error
 	case err == nil:
 		return nil
 	case errors.Is(err, errOtherCluster):
-		return t.refuse(stream, codes.NotFound, err)
+		return t.refuse(stream, codes.NotFound, t.identifyForeignCaller(stream, to))
 	default:
 		return status.Error(codes.NotFound, err.Error())
+	}
+}
+
+// identifyForeignCaller returns the reason to refuse a stream that is meant for another cluster. If a member of that
+// cluster calls this node by name, the reason is a *founding.Call. Such a call can stop the node (R34), so the caller
+// must pass the same checks as a peer.
+func (t *Transport) identifyForeignCaller(stream grpc.ServerStream, to addressee) error {
+	own := t.currentHello()
+	if to.name != own.Name || t.sourceError(stream, false) != nil {
+		return errOtherCluster
+	}
+	caller, err := t.receiveClientHello(stream) // which logs its error
+	if err != nil || caller.ClusterID != to.cluster {
+		return errOtherCluster
+	}
+	return &founding.Call{
+		Name: own.Name, Cluster: own.ClusterID,
+		CallerName: caller.Name, CallerCluster: caller.ClusterID, CallerAddr: caller.PeerListen,
 	}
 }
 

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
+	"time"
 
 	"lockd/api"
+	"lockd/internal/testing/proc"
 )
 
 // closedFor leaves out the longer TTL of Consul's sessions: during a restore or a reset, their users
@@ -93,4 +96,24 @@ func (w *world) resetGroup(id uint64, lostNodes string) {
 		return w.cluster.operate("cluster", "groups", "reset", fmt.Sprint(id), "--lost", lostNodes,
 			"--accept-data-loss", "--closed-for", closedFor.String(), "--wait=false") == nil
 	})
+}
+
+// restartFounderEmpty restarts the node that clients try first as a founder: without its data, and without peers.
+func restartFounderEmpty(w *world) {
+	c, first := w.cluster, w.cluster.Nodes[0]
+	c.awaitComplete()
+	_, release := w.holdThroughFault()
+	defer release()
+	c.kill(first)
+	usualArgs := first.Args
+	first.Args = append(slices.Clone(c.args[first]), "--data-dir", w.t.TempDir())
+	first.Start()
+	w.await("the founder is ready or has stopped", func() bool {
+		response := proc.GetJSON(first.URL, "/readyz")
+		return response.StatusCode == 200 || strings.Contains(fmt.Sprint(response.Body), "--confirm-new-cluster")
+	})
+	time.Sleep(ttl / 2) // every user makes an attempt
+	c.kill(first)
+	first.Args = usualArgs
+	c.start(first)
 }

@@ -40,6 +40,7 @@ var faults = []fault{
 	{"nginx-paused", pauseNginx},
 	{"consul-holder-isolated", isolateConsulHolder},
 	{"kill-all", killAll},
+	{"empty-founder", restartFounderEmpty},
 	{"restore-new-backup", restoreNewBackup},
 	{"restore-twice", restoreTwice},
 	{"group-reset", resetGroups},
