@@ -97,6 +97,7 @@ class LockdError(Exception):
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
         self._node = None  # at which the request failed
+        self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
             status >= 500 and status != 501
@@ -148,6 +149,8 @@ class Client:
     ttl          is for how many seconds a lock stays closed to others after its holder has crashed.
     ssl_context  is for addresses with https. The default trusts the authority in the file LOCKD_CACERT,
                  or else those of the system, and shows LOCKD_CLIENT_CERT with its LOCKD_CLIENT_KEY.
+    cluster_id   is the id from "lockd cluster status". Nodes of other clusters are then skipped. The
+                 default is LOCKD_CLUSTER_ID. Without one, meeting two clusters logs a warning.
 
     The access token in LOCKD_TOKEN, or in the file LOCKD_TOKEN_FILE, is sent with each request, but
     without https only to this machine. The file may change at any time, and so may the certificates.
@@ -156,7 +159,7 @@ class Client:
     After a fork, the locks stay with the parent process. The child can use the client for others.
     """
 
-    def __init__(self, addrs=None, owner=None, ttl=30, ssl_context=None):
+    def __init__(self, addrs=None, owner=None, ttl=30, ssl_context=None, cluster_id: "str | None" = None):
         _check_seconds("ttl", ttl)
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
@@ -165,6 +168,7 @@ class Client:
         program = os.path.basename(sys.argv[0]) or "python"
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
+        self._cluster = _ClusterCheck(cluster_id)
         self._tls = _TLSFiles(ssl_context)
         self._token_file = _path_from_environment("LOCKD_TOKEN_FILE")
         self._token = "" if self._token_file else _token_from_environment()
@@ -541,9 +545,13 @@ class Client:
                 failures[e._node] = e
                 if not e._is_retryable:
                     raise
-                if _clock() >= end:
+                if _clock() >= end or self._are_all_foreign(failures):
                     raise _with_failures(e, failures)
                 time.sleep(0.1)
+
+    def _are_all_foreign(self, failures: "dict[_Node, LockdError]") -> bool:
+        """Report whether no address leads to the expected cluster, so that retries are useless."""
+        return set(self._nodes) <= {node for error in failures.values() for node in error._foreign_nodes}
 
 
 class Lock:
@@ -821,6 +829,46 @@ class _Lookup:
         return self.done.is_set() and _clock() >= self.started_at + max_age
 
 
+class _ClusterCheck:
+    """Compares the cluster of each response with the expected one, or else with that of the first response."""
+
+    def __init__(self, value: "str | None") -> None:
+        self.source = "LOCKD_CLUSTER_ID" if value is None else "cluster_id (in place of LOCKD_CLUSTER_ID)"
+        if value is None:
+            value = os.environ.get("LOCKD_CLUSTER_ID", "")
+        if not isinstance(value, str):
+            raise TypeError("cluster_id must be a str, not %s" % type(value).__name__)
+        value = _clean(value)
+        if value and not re.fullmatch(r"[A-Za-z2-7]+", value):
+            raise LockdError('%s is malformed: copy the id from "lockd cluster status"' % self.source, status=400)
+        self.expected = value.upper()
+        self.sightings = {}  # "first" and "second": an id with its node. setdefault needs no mutex.
+
+    def check(self, node: _Node, status: int, actual: str) -> "LockdError | None":
+        """Return a retryable error if a response must not be used. actual is its header Lockd-Cluster."""
+        if not self.expected:
+            if actual:
+                self.warn_of_second(node, actual)
+            return None
+        # The errors of a proxy, or of a node that is starting, have no id.
+        if actual == self.expected or not actual and status >= 300 and status != 421:
+            return None
+        found = "the node belongs to cluster " + actual if actual else "the response has no header Lockd-Cluster"
+        code = "wrong_cluster" if actual or status == 421 else "outcome_unknown"
+        error = LockdError("%s is %s, but %s" % (self.source, self.expected, found), {"code": code}, status)
+        error._is_retryable = True
+        return error
+
+    def warn_of_second(self, node: _Node, actual: str) -> None:
+        sighting = (actual, node)
+        first = self.sightings.setdefault("first", sighting)
+        if first[0] != actual and self.sightings.setdefault("second", sighting) is sighting:
+            logging.getLogger("lockd").warning(
+                "the addresses lead to two clusters, which can both grant a lock: %s at %s, and %s at %s; "
+                "set LOCKD_CLUSTER_ID to the right one", *first, *sighting
+            )
+
+
 class _TLSFiles:
     """The caller's SSL context, or else one that follows the files which the environment names."""
 
@@ -1065,7 +1113,8 @@ class _Acquisition:
             now = _clock()
             if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
                 return request.sent_at, answer
-            if request.has_connected:
+            is_misdirected = isinstance(answer, LockdError) and answer._status == 421  # so nothing was done
+            if request.has_connected and not is_misdirected:
                 self.count_answer(answer, now)
             self.open_requests.remove(request)
             if isinstance(answer, (dict, LockLost)):
@@ -1078,12 +1127,14 @@ class _Acquisition:
                 self.last_error = answer
                 if isinstance(answer, LockHeld):
                     refusal = answer
+                    self.node_failures.pop(request.node, None)
                     self.confirmed_at = max(self.confirmed_at, min(request.sent_at + self.request_wait, now))
                 elif not answer._is_retryable:
                     raise answer
                 else:
                     self.node_failures[request.node] = answer
-                    if self.is_cluster_closed():
+                    has_no_node = not self.open_requests and self.client._are_all_foreign(self.node_failures)
+                    if has_no_node or self.is_cluster_closed():
                         raise _with_failures(answer, self.node_failures)
             if refusal and now + self.request_wait / 50 >= self.end:  # clocks may differ by 2 %
                 raise refusal
@@ -1172,6 +1223,9 @@ class _Request:
         self.headers = {"Content-Type": "application/json", "Connection": "close"}
         if key:
             self.headers["Idempotency-Key"] = key
+        if client._cluster.expected:
+            self.headers["Lockd-Cluster"] = client._cluster.expected
+        self.unreachable_nodes = []  # of the same DNS name
         self.is_cancelled = False
         self.has_connected = False
         self.url = self.node.address
@@ -1196,6 +1250,7 @@ class _Request:
                 return _connect(node, timeout)
             except OSError as e:
                 failures.append("%s: %s" % (node.sockaddr[0], e))
+                self.unreachable_nodes.append(node)
             if self.is_cancelled:
                 break
         raise OSError(", ".join(failures))
@@ -1224,6 +1279,7 @@ class _Request:
             advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
             error = LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, e, advice))
         else:
+            self.check_cluster(status, response.getheader("Lockd-Cluster", ""))
             answer = _parse_answer(text)
             if status == 200 and answer or status == 204 and self.path.endswith(("?cancel=true", "&cancel=true")):
                 return answer
@@ -1238,6 +1294,16 @@ class _Request:
         if error._is_retryable:
             self.client._avoid(self.node)
         raise error
+
+    def check_cluster(self, status: int, cluster: str) -> None:
+        """Raise LockdError, and skip the node, if its response may come from another cluster."""
+        error = self.client._cluster.check(self.node, status, cluster)
+        if error:
+            error._node = self.node
+            # A server that listens on IPv4 or IPv6 alone will never respond at the other address of its name.
+            error._foreign_nodes = [self.node] + [n for n in self.unreachable_nodes if n.family != self.node.family]
+            self.client._avoid(self.node)
+            raise error
 
     def deliver(self, answers):
         """Send the request, and put the answer or the error into a queue."""

@@ -49,6 +49,7 @@ class Client:
         owner: str | None = ...,
         ttl: float = ...,
         ssl_context: ssl.SSLContext | None = ...,
+        cluster_id: str | None = ...,
     ) -> None:
         ...
 

@@ -33,7 +33,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "Superseded"):
+if not hasattr(lockd, "_ClusterCheck"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -65,8 +65,9 @@ class Client:
         owner: str | None = None,
         ttl: float = 30,
         ssl_context: ssl.SSLContext | None = None,
+        cluster_id: str | None = None,
     ) -> None:
-        self._blocking = lockd.Client(addrs, owner, ttl, ssl_context)
+        self._blocking = lockd.Client(addrs, owner, ttl, ssl_context, cluster_id)
         self._mutex = threading.Lock()  # guards the fields below
         self._blocks: set[_Block] = set()  # whose workers are running
         self._is_closed = False
