@@ -706,6 +706,9 @@ class Mutex:
     Each with statement, and each call of a decorated function, acquires a Lock of its own and releases it at
     the end. Threads queue in the cluster like other clients, so they hold a shared lock or a semaphore together.
     A thread that already holds the Mutex gets a RuntimeError, unless the Mutex is reentrant.
+
+    A with statement or an ExitStack releases its own Lock, in whichever thread it ends. After any other call of
+    __exit__, the Locks that it could mean are kept until all their blocks have ended.
     """
 
     def __init__(self, client: Client, description: str, acquire: "Callable[[], Lock]", reentrant: bool) -> None:
@@ -713,7 +716,7 @@ class Mutex:
         self._description = description
         self._acquire = acquire
         self._is_reentrant = reentrant
-        self._entries = []  # one _Entry for each open block, guarded by client._changed
+        self._entries = []  # in the order of time, guarded by client._changed
 
     @property
     def current(self) -> Lock:
@@ -736,24 +739,53 @@ class Mutex:
             lock.check()
         else:
             lock = self._acquire().__enter__()
+        entry = _Entry(lock, _block_owner(sys._getframe()), threading.current_thread(), task)
         with self._client._changed:
-            self._entries.append(_Entry(lock, os.getpid(), threading.current_thread(), task))
+            self._entries.append(entry)
         return lock
 
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
+        owner = _block_owner(sys._getframe())
         with self._client._changed:
-            entry = self._own_entry()
-            # A thread pool may resume a generator, and so leave its block, in another thread.
-            if not entry and len({e.lock for e in self._entries}) == 1:
-                entry = self._entries[-1]
-            if not entry:
+            before = {entry.lock for entry in self._entries if entry.lock}
+            candidates = self._record_exit(owner)
+            self._drop_ended_blocks()
+            unused = before - {entry.lock for entry in self._entries}
+        with contextlib.ExitStack() as releases:  # all of them run, even if one raises
+            for lock in unused:
+                # The loss of another block's lock is no error of this block.
+                releases.callback(lock.__exit__, exc_type if lock in candidates else LockLost, exc_value, traceback)
+        if exc_type is None:
+            for lock in candidates - unused:
+                if len(candidates) == 1 or not lock._grant._is_released:
+                    lock.check()
+
+    def _record_exit(self, owner: object) -> "set[Lock]":
+        """Note that a block has ended, and return the Locks that it may have held."""
+        entry = next((e for e in reversed(self._entries) if e.owner is owner), None)
+        if not entry:
+            entries = [e for e in self._entries if e.pid == os.getpid()] or self._entries
+            if not entries:
                 raise RuntimeError("lock %s: this thread does not hold the Mutex" % self._description)
-            self._entries.remove(entry)
-            is_outermost = all(e.lock is not entry.lock for e in self._entries)
-        if is_outermost:
-            entry.lock.__exit__(exc_type, exc_value, traceback)
-        elif exc_type is None:
-            entry.lock.check()
+            own = self._own_entry()
+            locks = {e.lock for e in entries}
+            if len(locks) > 1:
+                if own:
+                    own.thread = None  # its next block acquires a Lock, which is safe whichever block has ended
+                self._entries.append(_Entry(None, None, None, None))
+                return locks - {None}
+            entry = own or entries[-1]
+        self._entries.remove(entry)
+        return {entry.lock}
+
+    def _drop_ended_blocks(self) -> None:
+        """Forget the oldest blocks once there are as many unmatched exits as blocks: then all have ended."""
+        oldest, open_blocks = [], 0
+        for entry in [e for e in self._entries if e.pid == os.getpid()]:
+            oldest.append(entry)
+            open_blocks += 1 if entry.lock else -1
+            while oldest and open_blocks == 0:
+                self._entries.remove(oldest.pop())
 
     def __call__(self, fn: Callable) -> Callable:
         """Return a function that holds the lock during each call of fn.
@@ -775,13 +807,15 @@ class Mutex:
             return next((entry for entry in reversed(self._entries) if entry.thread is thread), None)
 
 
-class _Entry(NamedTuple):
-    """An open with block of a Mutex."""
+class _Entry:
+    """A block of a Mutex that may be open. Without a lock, it is the exit of an unknown one of the earlier blocks."""
 
-    lock: Lock
-    pid: int
-    thread: threading.Thread
-    task: object  # of asyncio, or None
+    def __init__(self, lock: "Lock | None", owner: object, thread: "threading.Thread | None", task: object) -> None:
+        self.lock = lock
+        self.owner = owner  # see _block_owner
+        self.pid = os.getpid()
+        self.thread = thread
+        self.task = task  # of asyncio, or None
 
 
 class _Address(NamedTuple):
@@ -1369,6 +1403,21 @@ def _with_failures(error: LockdError, failures: "dict[_Node, LockdError]") -> Lo
         texts.append(text if text.startswith("ask ") else "ask %s: %s" % (node, text))
     error.args = ("; ".join(dict.fromkeys(texts)),)
     return error
+
+
+def _block_owner(frame: Any) -> object:
+    """Return the frame or the ExitStack on whose behalf the __enter__ or __exit__ in frame runs.
+
+    The blocks of one owner end in reverse order. Those of one thread need not: a pool resumes generators anywhere.
+    """
+    while True:
+        if frame.f_globals is vars(contextlib):
+            stack = frame.f_locals.get("self")
+            if isinstance(stack, (contextlib.ExitStack, contextlib.AsyncExitStack)):
+                return stack
+        if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
+            return frame
+        frame = frame.f_back
 
 
 def _current_task() -> object:

@@ -88,6 +88,43 @@ next(generator)
 start(lambda: next(generator, None)).join()
 say(held("mutex/steps"))
 `, []string{"False"}},
+		{"a block that ends in another block's thread releases its own slot", `
+import contextlib
+m = client.mutex("mutex/own", limit=2)
+class Wrapper:
+    def __enter__(self):
+        return m.__enter__()
+    def __exit__(self, *error):
+        m.__exit__(*error)
+def plain(manager):
+    with manager as lock:
+        yield lock
+def stacked(manager):
+    with contextlib.ExitStack() as stack:
+        yield stack.enter_context(manager)
+for block, manager in (plain, m), (stacked, m), (plain, Wrapper()), (stacked, Wrapper()):
+    first, second, locks = block(manager), block(manager), []
+    start(lambda: locks.append(next(first))).join()
+    locks.append(next(second))
+    next(first, None)
+    assert [lock.lost for lock in locks] == [True, False], (block, manager)
+    start(lambda: next(second, None)).join()
+say(held("mutex/own"))
+`, []string{"False"}},
+		{"an ambiguous exit keeps all slots that it could mean", `
+m, locks = client.mutex("mutex/ambiguous", limit=21), []
+begin, end = lambda: locks.append(m.__enter__()), lambda: m.__exit__(None, None, None)
+begin()
+for _ in range(19):
+    start(begin).join()
+for _ in range(19):
+    end()
+with m as later:
+    pass
+say(any(lock.lost for lock in locks), later.lost)
+end()
+say(held("mutex/ambiguous"), attempt(end))
+`, []string{"False True", "False RuntimeError"}},
 		{"a decorator keeps the function, and refuses one that would run later", `
 import contextlib
 m = client.mutex("mutex/decorator")
