@@ -61,10 +61,11 @@ install_tools() {
     man:man-db zsh:zsh fish:fish ip:iproute2 sqlite3:sqlite3 systemd-analyze:systemd systemd-nspawn:systemd-container \
     mmdebstrap:mmdebstrap chromium:chromium nginx:nginx haproxy:haproxy /usr/bin/flake8:flake8 /usr/bin/mypy:mypy \
     jq:jq shellcheck:shellcheck docker:docker.io docker-compose:docker-compose node:nodejs npm:npm \
-    /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint; do
+    /usr/bin/tsc:node-typescript /usr/bin/eslint:eslint /usr/bin/gunicorn:gunicorn uwsgi-core:uwsgi-core \
+    uwsgi_python3:uwsgi-plugin-python3; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
-  for tool in consul tooz; do
+  for tool in consul tooz gevent fastapi uvicorn celery; do
     [ -d "/usr/lib/python3/dist-packages/$tool" ] || missing+=("python3-$tool")
   done
   python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)

@@ -182,12 +182,37 @@ class Client:
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         self.close()
 
+    @property
+    def _changed(self) -> "_Condition":
+        """The condition of this process. It guards the fields that _reset sets, and those of the locks."""
+        pid = os.getpid()
+        if self._pid != pid:  # a fork in C code, as in uWSGI, runs no hooks
+            with _process_mutex():
+                if self._pid != pid:
+                    self._leave_locks_to_parent()
+        return self._condition
+
+    def _leave_locks_to_parent(self) -> None:
+        for grant in self._held:
+            grant._end_reason, grant._valid_until = "it belongs to the parent process", 0
+        self._reset()
+
+    def _follow_monkey_patch(self) -> None:
+        """Replace the condition and its threads after gevent patches threading: a native mutex admits all greenlets."""
+        if self._changed.get_ident is not threading.get_ident:
+            with _process_mutex():
+                if self._condition.get_ident is not threading.get_ident:
+                    self._keepers, self._condition = set(), _Condition()
+            with self._changed:
+                if self._held or self._untold:
+                    self._start_keepers()
+
     def _reset(self):
-        self._changed = _Condition()  # guards the fields below, and those of the locks
+        self._condition = _Condition()
         self._held = set()
         self._turns = {}  # by Lock: the thread that is in its block, and then those that wait to enter
         self._untold = []  # lost locks whose on_lost was not called yet
-        self._has_thread = False
+        self._keepers = set()  # the lanes whose threads are running, and None for the alarm
         self._healthy_lane, self._failing_lane = _Lane(), _Lane()
         self._waits = {}  # by _Cancellation: the thread that is acquiring
         self._cleanups = weakref.WeakSet()  # threads that release late grants
@@ -366,6 +391,7 @@ class Client:
     @contextlib.contextmanager
     def _waiting(self, cancellation: "_Cancellation") -> "Iterator[None]":
         """Let close cancel the acquisition in the block, and wait for it."""
+        self._follow_monkey_patch()
         try:
             with self._changed:
                 self._waits[cancellation] = threading.current_thread()
@@ -406,46 +432,62 @@ class Client:
     def _keep(self, lock):
         """Renew a lock until its end."""
         with self._changed:
-            if not self._has_thread:
-                # Without it, nobody would keep the lock: so the lock is added after that.
-                _Thread(target=self._keep_locks, daemon=True).start()
-                self._has_thread = True
+            self._start_keepers()  # first, because it can fail
             self._held.add(lock)
             if self._is_closed:  # checked last, because a signal handler can call close between any two lines
                 self._held.discard(lock)
                 self._check_open()
             self._changed.notify_all()
 
-    def _keep_locks(self):
-        """Renew the locks and watch over their ends, until none is left."""
-        with self._changed:
-            try:
-                while self._held or self._untold:
-                    now = _clock()
-                    for lock in list(self._held):
-                        lock._lose_if_expired(now)
-                    self._untold = [lock for lock in self._untold if not _start_thread(lock._on_lost, lock)]
-                    # Timers stand still while the machine sleeps, and leases do not.
-                    wake_at = min([now + 1] + [lock._valid_until for lock in self._held])
-                    for lane in (self._healthy_lane, self._failing_lane):
-                        wake_at = min(wake_at, self._start_renewal(lane, now))
-                    self._changed.wait(max(wake_at - now, 0))
-            finally:
-                self._has_thread = False
-                self._healthy_lane.node = None
+    def _start_keepers(self) -> None:
+        """Return when the alarm and the renewers run, or raise RuntimeError. The caller has _changed.
 
-    def _start_renewal(self, lane, now):
-        """Renew the locks of a lane if that is due. Return when to look at the lane again."""
-        locks = [lock for lock in self._held if lock._lane is lane]
-        if not locks or lane.is_renewing:
-            return math.inf
-        batch = sorted(locks, key=lambda lock: lock._renew_at)[:_MAX_KEEPALIVE_LEASES]
-        renew_at = max(batch[0]._renew_at, lane.retry_at)
-        if renew_at > now:
-            return renew_at
-        # In a thread of its own, because a lock can expire meanwhile.
-        lane.is_renewing = _start_thread(lambda batch: self._renew(lane, batch), batch, _Thread)
-        return math.inf if lane.is_renewing else now + self._ttl / 30
+        They stay for as long as any lock is held, so that keeping a lock never depends on a new thread.
+        """
+        _warn_of_uwsgi_without_threads()
+        for lane in (None, self._healthy_lane, self._failing_lane):
+            if lane not in self._keepers:
+                _Thread(target=self._run_keeper, args=(lane, self._changed, self._keepers), daemon=True).start()
+                self._keepers.add(lane)
+
+    def _run_keeper(self, lane: "_Lane | None", changed: "_Condition", keepers: set) -> None:
+        """Renew the locks of a lane, or without one report losses, until no lock is left."""
+        while True:
+            with changed:
+                # A greenlet survives a fork, but the child has keepers of its own.
+                if changed is not self._changed or not (self._held or self._untold):
+                    keepers.discard(lane)
+                    if lane:
+                        lane.node = None
+                    return
+                now = _clock()
+                due_at, work = self._next_renewal(lane) if lane else self._next_alarm(now)
+                if due_at > now:
+                    changed.wait(min(due_at - now, 1))  # timers stand still while the machine sleeps, and leases do not
+                    continue
+            try:
+                work()
+            except (Exception, SystemExit):  # the other locks still need this thread
+                logging.getLogger("lockd").exception("a renewal has failed" if lane else "on_lost has failed")
+                if lane:
+                    lane.retry_at = _clock() + self._ttl / 30
+
+    def _next_renewal(self, lane: "_Lane") -> "tuple[float, Callable[[], None] | None]":
+        """Return when a lane's next renewal is due, and the function that makes it."""
+        grants = sorted((grant for grant in self._held if grant._lane is lane), key=lambda grant: grant._renew_at)
+        if not grants:
+            return math.inf, None
+        return max(grants[0]._renew_at, lane.retry_at), lambda: self._renew(lane, grants[:_MAX_KEEPALIVE_LEASES])
+
+    def _next_alarm(self, now: float) -> "tuple[float, Callable[[], None] | None]":
+        """Report the losses up to now. Return the next expiry, or now and an on_lost that could get no thread."""
+        for grant in list(self._held):
+            grant._lose_if_expired(now)
+        while self._untold:
+            grant = self._untold.pop(0)
+            if not _start_thread(grant._on_lost, grant):
+                return now, functools.partial(grant._on_lost, grant)
+        return min((grant._valid_until for grant in self._held), default=math.inf), None
 
     def _renew(self, lane, batch):
         """Renew the leases of some locks of a lane with one request."""
@@ -474,7 +516,6 @@ class Client:
                 retrying.node, retrying.retry_at = next_node, now + self._ttl / 30
             if len(failed) == len(batch) and lane is self._healthy_lane:
                 self._avoid(request.node)  # it may be cut off from the cluster
-            lane.is_renewing = False
             self._changed.notify_all()
 
     def _avoid(self, node):
@@ -943,7 +984,6 @@ class _Lane:
     """
 
     def __init__(self):
-        self.is_renewing = False
         self.retry_at = 0
         self.node = None  # that gets the next keepalive; None for the client's current one
 
@@ -1367,6 +1407,7 @@ class _Condition(threading.Condition):
     __exit__ = property(operator.attrgetter("_mutex.__exit__"))
 
     def __init__(self) -> None:
+        self.get_ident = threading.get_ident  # shows which kind of thread the mutex can tell apart
         self._mutex = threading.RLock()
         super().__init__(self._mutex)
 
@@ -1382,6 +1423,19 @@ def _start_thread(target, argument, kind=threading.Thread):
     except RuntimeError:
         return False
     return True
+
+
+_process_mutexes = {}  # by pid, because a fork can copy a mutex that is locked
+
+
+def _process_mutex() -> Any:
+    return _process_mutexes.setdefault(os.getpid(), threading.RLock())
+
+
+@functools.lru_cache(maxsize=None)  # once is enough
+def _warn_of_uwsgi_without_threads() -> None:
+    if not getattr(sys.modules.get("uwsgi"), "has_threads", True):
+        logging.getLogger("lockd").warning("start uWSGI with --enable-threads, or no lock is renewed between requests")
 
 
 def _connect(node: _Node, timeout: float) -> socket.socket:
@@ -1666,9 +1720,7 @@ _clients = weakref.WeakSet()
 def _leave_locks_to_parent():
     """Forget the locks in a child process after a fork."""
     for client in list(_clients):
-        for lock in client._held:
-            lock._end_reason, lock._valid_until = "it belongs to the parent process", 0
-        client._reset()
+        client._leave_locks_to_parent()
 
 
 def _flush_files() -> bool:

@@ -291,7 +291,7 @@ class _Block:
             raise self.error from error
 
     def start_worker(self) -> None:
-        _starter.start(self._hold, self._finish)
+        _starter().start(self._hold, self._finish)
 
     def close(self) -> None:
         """Cancel the wait or the block. Any thread may call this."""
@@ -384,7 +384,7 @@ def _run_in_thread(call: Callable[[], _T]) -> asyncio.Future[_T]:
         except Exception as e:
             future.set_exception(e)
 
-    _starter.start(run, future.set_exception)
+    _starter().start(run, future.set_exception)
     return asyncio.wrap_future(future)
 
 
@@ -396,11 +396,6 @@ class _Starter:
     """
 
     def __init__(self) -> None:
-        self._reset()
-        if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._reset)
-
-    def _reset(self) -> None:
         self._mutex = threading.Lock()
         self._pending: list[tuple[Callable[[], None], Callable[[Exception], None]]] = []
         self._is_running = False
@@ -427,7 +422,11 @@ class _Starter:
                     on_failure(e)
 
 
-_starter = _Starter()
+_starters: dict[int, _Starter] = {}  # by pid: a fork copies no threads, and in uWSGI it runs no hooks
+
+
+def _starter() -> _Starter:
+    return _starters.setdefault(os.getpid(), _Starter())
 
 
 if sys.version_info >= (3, 11):

@@ -358,34 +358,6 @@ with lockd.Client(ttl=12).lock("jobs/nightly") as l:  # a promise of 9 s is rene
 	}
 }
 
-// The system allows a process no more threads for a while. Its lock is renewed after that, and if
-// that is too late, the program is told.
-func TestNoMoreThreads(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	for _, test := range []struct{ ttl, until, want string }{
-		{"9", "l._grant._renew_at + 0.5", "renewed"},
-		{"3", "l._grant._valid_until + 0.5", "told"},
-	} {
-		p := n.start(t, fmt.Sprintf(`
-told = threading.Event()
-l = lockd.Client(ttl=%s).lock("jobs/nightly", on_lost=lambda l: told.set())
-first_end, fails_until = l._grant._valid_until, %s
-start = threading.Thread.start
-def start_or_fail(thread):
-    if lockd._clock() < fails_until:
-        raise RuntimeError("can't start new thread")
-    start(thread)
-threading.Thread.start = start_or_fail
-while l._grant._valid_until == first_end and not told.wait(0.01):
-    pass
-say("told" if told.is_set() else "renewed")
-`, test.ttl, test.until))
-		p.want(test.want)
-		p.wantEnd()
-	}
-}
-
 // The example of docs/concepts.md: a client may rely on the lock until 33,220 ms after it
 // sent the request, however late the answer comes.
 func TestValidity(t *testing.T) {

@@ -1,0 +1,40 @@
+//go:build python
+
+package python_test
+
+import "testing"
+
+func TestNoMoreThreads(t *testing.T) {
+	t.Parallel()
+	startNode(t).runScripts(t, statePrelude+`
+def refuse_threads(after=0):
+    start, allowed = threading.Thread.start, iter(range(after))
+    def start_or_fail(thread):
+        if next(allowed, None) is None:
+            raise RuntimeError("can't start new thread")
+        start(thread)
+    threading.Thread.start = start_or_fail
+    return start
+`, []script{
+		{"a held lock is renewed, and each loss is reported", `
+told = threading.Semaphore(0)
+def on_lost(lock):
+    told.release()
+    raise SystemExit
+grants = [client.lock(name, on_lost=on_lost)._grant for name in ("threads/a", "threads/b")]
+refuse_threads()
+ends = {grant: grant._valid_until for grant in grants}
+grants[0]._renew_at = 0
+until(lambda: all(grant._valid_until > end for grant, end in ends.items()))
+clock = lockd._clock
+lockd._clock = lambda: clock() + 60
+say(told.acquire(), told.acquire())
+`, []string{"True True"}},
+		{"no lock is returned without all its threads", `
+for count in range(1, 4):
+    original = refuse_threads(after=count)
+    say(attempt(lambda: lockd.Client().lock("threads/c")), held("threads/c"))
+    threading.Thread.start = original
+`, []string{"RuntimeError False", "RuntimeError False", "RuntimeError False"}},
+	})
+}
