@@ -51,7 +51,7 @@ with lockd.Client(cluster_id=our_id) as client:
 say(held(ours, "id/bare"))
 `, []string{"'outcome_unknown' True", "False"}},
 		{"malformed", `
-for os.environ["LOCKD_CLUSTER_ID"] in [ours, our_id + "\r\nX: y"]:
+for os.environ["LOCKD_CLUSTER_ID"] in [our_id[:-1], our_id + "\r\nX: y"]:
     fails(lockd.Client, "malformed")
 `, []string{"'' True", "'' True"}},
 		{"two clusters cause one warning", `

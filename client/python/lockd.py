@@ -914,7 +914,7 @@ class _ClusterCheck:
         if not isinstance(value, str):
             raise TypeError("cluster_id must be a str, not %s" % type(value).__name__)
         value = _clean(value)
-        if value and not re.fullmatch(r"[A-Za-z2-7]+", value):
+        if value and not re.fullmatch(r"[A-Za-z2-7]{24}", value):
             raise LockdError('%s is malformed: copy the id from "lockd cluster status"' % self.source, status=400)
         self.expected = value.upper()
         self.sightings = {}  # "first" and "second": an id with its node. setdefault needs no mutex.
