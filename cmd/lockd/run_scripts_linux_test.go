@@ -144,3 +144,24 @@ func TestAcquireWarnsOfHeldExitZeroInATerminal(t *testing.T) {
 	}
 	waitForLine(t, keyboard, "a refusal also exits with 0")
 }
+
+func TestReleaseUnderRun(t *testing.T) {
+	t.Parallel()
+	const (
+		rival = `; env -u LOCKD_LEASE lockd run -n $a -- true; echo $?`
+		kept  = "nothing was released"
+		ended = `lockd run --hold 1h $a -- sh -c 'export -p >variables'; . ./variables; `
+	)
+	runScripts(t, map[string]scriptCase{
+		"the inherited lease": {`lockd run $a -- sh -c 'lockd release; echo $?` + rival + `'`, "0 75", kept},
+		"through another run": {`lockd run $a -- sh -c 'lockd run $b -- env LOCKD_LEASE=$LOCKD_LEASE lockd release` +
+			rival + `'`, "75", kept},
+		"a lease of its own": {`lockd run $b -- sh -c 'LOCKD_LEASE=$(lockd acquire --ttl 1h $a) lockd release` +
+			rival + `'`, "0", ""},
+		"beside the run": {`lockd run $a -- sh -c 'export -p >variables; echo >started; read x <finish' &
+			read x <started; . ./variables; lockd release` + rival + `; echo >finish; wait`, "75", kept},
+		"after the run": {ended + `lockd release` + rival, "0", ""},
+		"on another host": {ended + `_LOCKD_OUTER_RUNS=$(echo "$_LOCKD_OUTER_RUNS" | sed 's/"pid_space":"/&x/')
+			lockd release` + rival, "75", kept},
+	})
+}

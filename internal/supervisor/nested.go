@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"syscall"
 	"time"
 )
 
@@ -12,11 +13,17 @@ type Address struct {
 	Process    int    `json:"process"`
 	Descriptor int    `json:"descriptor"` // of the shared memory
 	ID         uint64 `json:"id"`         // tells it from a process with that number on another host
+	PIDSpace   string `json:"pid_space"`  // in which Process is valid; "" if unknown
 }
 
 // Address returns the argument of OpenOuter for this supervisor.
 func (s *Supervisor) Address() Address {
-	return Address{os.Getpid(), int(s.sharedFile.Fd()), s.permission.id.Load()}
+	return Address{os.Getpid(), int(s.sharedFile.Fd()), s.permission.id.Load(), pidSpace()}
+}
+
+// HasExited reports whether the supervisor is certainly gone. That cannot be seen from another host or container.
+func (a Address) HasExited() bool {
+	return a.PIDSpace != "" && a.PIDSpace == pidSpace() && errors.Is(syscall.Kill(a.Process, 0), syscall.ESRCH)
 }
 
 // Outer is a supervisor above this process. It keeps its locks until this process and all its descendants are gone,

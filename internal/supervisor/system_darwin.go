@@ -39,3 +39,12 @@ func listNearby() ([]process, error) { return listProcesses() }
 func openSharedFileOfAncestor(_, _ int) (*os.File, error) {
 	return nil, errors.New("nested runs need Linux")
 }
+
+// pidSpace identifies this boot. It returns "" if that is unknown.
+func pidSpace() string {
+	boot, err := unix.Sysctl("kern.bootsessionuuid")
+	if err != nil {
+		return ""
+	}
+	return boot
+}

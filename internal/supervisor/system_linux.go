@@ -92,3 +92,13 @@ func openSharedFileOfAncestor(ancestor, descriptor int) (*os.File, error) {
 	}
 	return os.OpenFile(path, os.O_RDWR, 0)
 }
+
+// pidSpace identifies this boot and PID namespace. It returns "" if they are unknown.
+func pidSpace() string {
+	boot, bootErr := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	namespace, namespaceErr := os.Readlink("/proc/self/ns/pid")
+	if bootErr != nil || namespaceErr != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(boot)) + "/" + namespace
+}

@@ -22,3 +22,5 @@ func listNearby() ([]process, error) { return listProcesses() }
 func openSharedFileOfAncestor(_, _ int) (*os.File, error) {
 	return nil, errors.New("nested runs need Linux")
 }
+
+func pidSpace() string { return "" }

@@ -1,16 +1,25 @@
 package cli
 
-import "fmt"
+import (
+	"fmt"
+
+	"lockd/internal/access"
+)
 
 // A command never ignores a flag silently. If that would give more or less access than the user has asked for, it
 // refuses the flag. Otherwise it warns, so that scripts keep working. Only the command line counts: variables and
 // configuration files are shared by many commands.
 
+// Warnf prints a warning of one line.
+func (c *Call) Warnf(format string, args ...any) {
+	fmt.Fprintf(c.Stderr, "lockd: warning: %s\n", SanitizeText(access.HideCredentials(fmt.Sprintf(format, args...))))
+}
+
 // WarnUnused warns of each of the named flags that the command line has.
 func (c *Call) WarnUnused(reason string, names ...string) {
 	for _, name := range names {
 		if c.Flags.Changed(name) {
-			fmt.Fprintf(c.Stderr, "lockd: warning: --%s has no effect: %s\n", name, reason)
+			c.Warnf("--%s has no effect: %s", name, reason)
 		}
 	}
 }

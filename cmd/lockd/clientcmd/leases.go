@@ -340,7 +340,18 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
-	return c.withLease(func(ctx context.Context, _, path string) error {
+	return c.withLease(func(ctx context.Context, secret, path string) error {
+		// A script's exit trap also runs after its own acquire was refused. The lease is then still the inherited one,
+		// and the job around the script would continue without its lock.
+		isInUse, err := isLeaseOfActiveRun(secret)
+		if err != nil {
+			return err
+		}
+		if isInUse {
+			c.Warnf("nothing was released: %s belongs to a lockd run, which releases it when its command exits",
+				leaseVariable)
+			return c.print(map[string]any{"released": []any{}}, func(io.Writer) {})
+		}
 		r := client.Request{Method: http.MethodDelete, Path: path, IdempotencyKey: rand.Text()}
 		return show(ctx, c, r, func(io.Writer, *struct{}) {})
 	})

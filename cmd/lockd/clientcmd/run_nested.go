@@ -57,6 +57,14 @@ func inheritedRuns() ([]outerRun, error) {
 	return runs, nil
 }
 
+// isLeaseOfActiveRun reports whether a lease was inherited from a lockd run whose command may still be running.
+func isLeaseOfActiveRun(lease string) (bool, error) {
+	runs, err := inheritedRuns()
+	return slices.ContainsFunc(runs, func(r outerRun) bool {
+		return leaseID(r.Lease) == leaseID(lease) && r.Supervisor != nil && !r.Supervisor.HasExited()
+	}), err
+}
+
 // leaseID returns the public part of a lease.
 func leaseID(lease string) string {
 	id, _, _ := strings.Cut(lease, ".")
