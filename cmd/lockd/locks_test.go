@@ -380,3 +380,31 @@ func TestTakeOpensAClosedLock(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOnlyTakeWithoutATokenEndsALockDelay(t *testing.T) {
+	node := lockdtest.Start(t)
+	t.Setenv("LOCKD_ADDR", node.Addr())
+	share := func() string {
+		l, err := patientClient(node).TryLock(t.Context(), client.Shared("a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint("--token=", l.Token())
+	}
+	take := func(want int, wantClosed bool, flags ...string) {
+		t.Helper()
+		status, _, stderr := lockd(t, append([]string{"take", "a", "--reason=x"}, flags...)...)
+		_, state, _ := lockd(t, "status", "a")
+		if status != want || strings.Contains(state, "lock-delay") != wantClosed {
+			t.Fatalf("%s: status %d, %s%s", flags, status, stderr, state)
+		}
+	}
+	oldest, hanging, newest := share(), share(), share()
+	take(cli.ExitOK, false, oldest, "--now")
+	take(cli.ExitOK, true, hanging)
+	take(cli.ExitOK, true, newest, "--now")
+	take(cli.ExitFailed, true, oldest, "--now")
+	take(cli.ExitFailed, true, newest, "--now")
+	share()
+	take(cli.ExitOK, false, "--now")
+}

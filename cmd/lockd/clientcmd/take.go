@@ -54,6 +54,10 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if _, err := c.readRemainingHolders(ctx, &l); err != nil {
 		return err
 	}
+	isClosed := l.ClosedForMillis > 0
+	if isClosed && c.now && c.token == 0 {
+		return c.openLock(ctx, l.Holders)
+	}
 	taken := 0
 	for _, h := range l.Holders {
 		if c.token != 0 && h.Token != c.token {
@@ -64,29 +68,45 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 			return err
 		}
 		taken++
-		err = c.print(takenLock{LeaseID: h.LeaseID, Owner: h.Owner, Token: h.Token, LockDelay: lockDelay.String()}, func(out io.Writer) {
-			fmt.Fprintf(out, "taken from %q; %s\n", cli.SanitizeText(h.Owner), describeLockDelay(lockDelay))
-		})
-		if err != nil {
+		if err := c.printTaken(&h, lockDelay); err != nil {
 			return err
 		}
 	}
 	switch {
 	case taken > 0:
 		return nil
-	case l.ClosedForMillis > 0 && len(l.Holders) > 0:
-		// Only a forced release without a token ends a lock-delay, and that would evict these holders.
-		return errors.New("the lock has no such holder; ending its lock-delay would take it from the other holders too: " +
-			"for that, use --now without --token")
-	case l.ClosedForMillis > 0 && !c.now:
+	case isClosed && c.token != 0:
+		// Even the lock's last token proves nothing: an earlier holder of a shared lock can have a delay too.
+		return errors.New("the lock has no such holder, and its lock-delay may protect another one; " +
+			"if all its current and former holders have stopped, use --now without --token")
+	case isClosed:
 		return errors.New("the lock has no such holder, and is closed by a lock-delay; --now ends that")
-	case l.ClosedForMillis > 0:
-		if err := c.forceRelease(ctx, 0, 0); err != nil {
-			return err
-		}
-		return c.print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, "the lock is free now") })
 	}
 	return errors.New("the lock has no such holder; \"lockd status\" shows the present ones")
+}
+
+// openLock ends all lock-delays, which only a forced release without a token does. The same request evicts the
+// holders: if they went first, it would evict the waiters that have replaced them.
+func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
+	if err := c.forceRelease(ctx, 0, 0); err != nil {
+		return err
+	}
+	if len(holders) == 0 {
+		return c.print(takenLock{LockDelay: "0s"}, func(out io.Writer) { fmt.Fprintln(out, "the lock is free now") })
+	}
+	for _, h := range holders {
+		if err := c.printTaken(&h, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *takeCall) printTaken(h *api.Holder, lockDelay time.Duration) error {
+	taken := takenLock{LeaseID: h.LeaseID, Owner: h.Owner, Token: h.Token, LockDelay: lockDelay.String()}
+	return c.print(taken, func(out io.Writer) {
+		fmt.Fprintf(out, "taken from %q; %s\n", cli.SanitizeText(h.Owner), describeLockDelay(lockDelay))
+	})
 }
 
 // takenLock is the output for each holder that has lost the lock. It names no holder if the
