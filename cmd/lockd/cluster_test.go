@@ -456,7 +456,7 @@ func TestClusterReportsErrors(t *testing.T) {
 		"no verb":                    {"remvoe n3", nil, cli.ExitUsage, "unknown command remvoe; the nearest known is lockd cluster remove"},
 		"no node":                    {"remove", nil, cli.ExitUsage, "usage: lockd cluster remove NODE"},
 		"two nodes":                  {"remove n2 n3", nil, cli.ExitUsage, "usage: lockd cluster remove NODE"},
-		"groups without a verb":      {"groups 4", nil, cli.ExitUsage, "unknown command 4; the nearest known is lockd cluster groups add"},
+		"groups without a verb":      {"groups 4", nil, cli.ExitUsage, "unknown command 4\n"},
 		"no number":                  {"groups add four", nil, cli.ExitUsage, `"four" is not a number`},
 		"no group":                   {"groups remove n3", nil, cli.ExitUsage, "lockd cluster groups shows them"},
 		"a leader of no group":       {"leader n3 2", nil, cli.ExitUsage, `"n3" is not the number of a group`},

@@ -40,6 +40,11 @@ func setUpHelp(root *cobra.Command) {
 	printHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		addExamples(root)
+		if words := cmd.Flags().Args(); len(words) > 1 && words[0] == "help" { // as in "cluster help remove"
+			if verb, _, err := cmd.Find(words[1:]); err == nil {
+				cmd = verb
+			}
+		}
 		printHelp(cmd, args)
 	})
 }

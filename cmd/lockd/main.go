@@ -6,6 +6,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -44,12 +45,41 @@ func main() {
 	os.Exit(cli.Run(ctx, root, args, os.Stdout, os.Stderr))
 }
 
-// withCommand returns a command line with the default command, if it names none.
+// withCommand returns a command line that begins with its command. The default is serve.
 func withCommand(args []string) []string {
-	if len(args) == 0 || strings.HasPrefix(args[0], "-") && !slices.Contains([]string{"-h", "--help", "--version"}, args[0]) {
-		return append([]string{"serve"}, args...)
+	switch {
+	case len(args) == 0:
+		return []string{"serve"}
+	case !strings.HasPrefix(args[0], "-"), slices.Contains([]string{"-h", "--help", "--version"}, args[0]):
+		return args
+	case len(args) == 1 && args[0] == "-v": // "lockd -v run ..." must not succeed without running its command
+		return args
 	}
-	return args
+	if i := commandAfterFlags(args); i >= 0 {
+		return slices.Concat(args[i:i+1], args[:i], args[i+1:])
+	}
+	return append([]string{"serve"}, args...)
+}
+
+// commandAfterFlags returns the index of the command in a line such as "--addr n1:8080 status", or -1. A flag's value
+// is no command: "--name status" starts a node.
+func commandAfterFlags(args []string) int {
+	commands := make(map[string]*cobra.Command)
+	for _, cmd := range program().Commands() {
+		commands[cmd.Name()] = cmd
+	}
+	for i, word := range args {
+		if word == "--" {
+			break
+		}
+		if cmd := commands[word]; cmd != nil {
+			earlier, err := cli.Operands(args[:i], cmd.Flags(), cmd.PersistentFlags(), commands["serve"].Flags())
+			if len(earlier) == 0 && !errors.As(err, new(*pflag.ValueRequiredError)) {
+				return i
+			}
+		}
+	}
+	return -1
 }
 
 func program() *cobra.Command {
@@ -59,7 +89,7 @@ func program() *cobra.Command {
 	}
 	root.Run = func(*cobra.Command, []string) {}
 	root.SetVersionTemplate("{{.Version}}\n")
-	serve := cli.NewCommand("serve [flags]", "run a node (the default command)", cobra.NoArgs, withConfig(serveNode))
+	serve := cli.NewCommand("serve [flags]", "run a node (the default command)", cli.NoArgs, withConfig(serveNode))
 	serve.Long = "Run a node. Each flag can also be set as an environment variable (--data-dir is LOCKD_DATA_DIR),\n" +
 		"or as a key in the --config file."
 	applyConfigExit(serve)
@@ -67,11 +97,11 @@ func program() *cobra.Command {
 	root.AddCommand(clientcmd.Commands()...)
 	root.AddCommand(
 		cli.NewCommand("restore [flags]", "create a new cluster from a backup or from surviving data directories",
-			cobra.NoArgs, restoreCommand),
+			cli.NoArgs, restoreCommand),
 		cli.NewCommand("health [flags]", "exit 0 if the node with this configuration is ready",
-			cobra.NoArgs, healthCommand),
+			cli.NoArgs, healthCommand),
 		&cobra.Command{
-			Use: "version", Short: "print the version", Args: cobra.NoArgs,
+			Use: "version", Short: "print the version", Args: cli.NoArgs,
 			Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), root.Version) },
 		},
 		&cobra.Command{

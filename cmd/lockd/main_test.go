@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
 )
@@ -41,7 +42,7 @@ func TestCommandLine(t *testing.T) {
 		"--version":                    {[]string{"--version"}, cli.ExitOK, "go1.", ""},
 		"version with an unknown flag": {[]string{"version", "--long"}, cli.ExitUsage, "", "unknown flag --long"},
 		"unknown command":              {[]string{"sevre"}, cli.ExitUsage, "", "lockd: unknown command sevre; the nearest known is lockd serve"},
-		"an argument of serve":         {[]string{"serve", "now"}, cli.ExitUsage, "", `unknown command "now" for "lockd serve"`},
+		"an argument of serve":         {[]string{"serve", "now"}, cli.ExitUsage, "", `unexpected argument "now"`},
 		"unknown flag":                 {[]string{"--nme", "x"}, cli.ExitUsage, "", "lockd serve: unknown flag --nme; the nearest known is --name"},
 		"every problem":                {[]string{"serve", "--groups=0", "--log-level=x"}, cli.ExitUsage, "", "lockd serve: log-level:"},
 		"bench without clients":        {[]string{"bench", "--workload=x", "--clients=0"}, cli.ExitUsage, "", "0 clients"},
@@ -57,6 +58,45 @@ func TestCommandLine(t *testing.T) {
 				t.Errorf("status %d with stderr %q", status, stderr)
 			}
 		})
+	}
+}
+
+func TestMessagesDoNotGuess(t *testing.T) {
+	t.Setenv("LOCKD_ADDR", lockdtest.Start(t).Addr())
+	for line, want := range map[string]string{ // the end of the first line
+		"-v":                        versionText(),
+		"-v run a -- true":          "lockd run: unknown flag -v",
+		"--output json locks":       "[]",
+		"cluster restore x.zip":     "; there is lockd restore",
+		"backup x.zip":              "; there is lockd cluster backup",
+		"cluster destroy":           "unknown command destroy",
+		"cluster help moves":        "list the namespace moves in progress",
+		"run --token abc a -- true": "--token-file",
+		"locks --json":              "write --output json",
+		"locks --all":               "unknown flag --all",
+		"locks -addr a":             "unknown flag -a; the nearest known is --addr",
+		"release nightly":           "in LOCKD_LEASE",
+		"locks nightly":             `the namespace "nightly"; "lockd status NAME" shows a single lock`,
+	} {
+		_, stdout, stderr := lockd(t, strings.Fields(line)...)
+		if got, _, _ := strings.Cut(stderr+stdout, "\n"); !strings.HasSuffix(got, want) {
+			t.Errorf("lockd %s: got %q, want %q", line, got, want)
+		}
+	}
+}
+
+func TestFlagsBeforeTheCommand(t *testing.T) {
+	for line, want := range map[string]string{
+		"--addr a cluster status":      "cluster --addr a status",
+		"-n --owner run run a -- true": "run -n --owner run a -- true",
+		"--insecure --name status":     "serve --insecure --name status",
+		"--data-dir locks --typo":      "serve --data-dir locks --typo",
+		"--addr a clutser status":      "serve --addr a clutser status",
+		"-n -- run":                    "serve -n -- run",
+	} {
+		if got := strings.Join(withCommand(strings.Fields(line)), " "); got != want {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
 	}
 }
 

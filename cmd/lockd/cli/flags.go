@@ -23,42 +23,89 @@ func EnvVariable(flag string) string {
 	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// DidYouMean returns the end of an error message about an unknown name: the most similar
-// known name, which also shows the expected form.
+// DidYouMean returns the end of an error message about an unknown name: the known name that it nearly is, or "".
 func DidYouMean(unknown, prefix string, known []string) string {
-	if len(known) == 0 {
+	name := nearestName(unknown, known)
+	if name == "" {
 		return ""
 	}
-	return fmt.Sprintf("; the nearest known is %s%s", prefix, nearestName(unknown, known))
+	return fmt.Sprintf("; the nearest known is %s%s", prefix, name)
 }
 
-// nearestName returns the known name with the smallest edit distance. It ignores case and
-// the difference between "_" and "-".
+// In shorter names, that many typos make other words: revoke is no misspelling of remove.
+const (
+	minLettersForOneTypo  = 3
+	minLettersForTwoTypos = 8
+)
+
+// nearestName returns the known name that differs only in case, separators, the order of its words, or typos.
+// Otherwise it returns the only name that unknown abbreviates, or "".
 func nearestName(unknown string, known []string) string {
-	fold := func(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "-") }
-	known = slices.Sorted(slices.Values(known))
-	return slices.MinFunc(known, func(a, b string) int {
-		return editDistance(fold(unknown), fold(a)) - editDistance(fold(unknown), fold(b))
-	})
-}
-
-// editDistance returns the Levenshtein distance of two texts in bytes.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1) // distances from a[:i] to every b[:j]
-	for j := range row {
-		row[j] = j
+	words := wordsOf(unknown)
+	letters := strings.Join(words, "")
+	if len(letters) < minLettersForOneTypo {
+		return ""
 	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			replace := diagonal
-			if a[i] != b[j] {
-				replace++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(replace, row[j]+1, diagonal+1)
+	maxTypos := 1
+	if len(letters) >= minLettersForTwoTypos {
+		maxTypos = 2
+	}
+	slices.Sort(words)
+	nearest := ""
+	var abbreviated []string
+	for _, name := range slices.Sorted(slices.Values(known)) {
+		nameWords := wordsOf(name)
+		nameLetters := strings.Join(nameWords, "")
+		slices.Sort(nameWords)
+		if slices.Equal(words, nameWords) {
+			return name
+		}
+		if typos := editDistance(letters, nameLetters); typos <= maxTypos {
+			nearest, maxTypos = name, typos-1
+		}
+		if strings.HasPrefix(nameLetters, letters) || slices.Contains(nameWords, letters) {
+			abbreviated = append(abbreviated, name)
 		}
 	}
-	return row[len(b)]
+	if nearest == "" && len(abbreviated) == 1 {
+		return abbreviated[0]
+	}
+	return nearest
+}
+
+func wordsOf(name string) []string {
+	return strings.FieldsFunc(strings.ToLower(name), func(r rune) bool { return r == '_' || r == '-' })
+}
+
+// editDistance returns how many typos turn a into b. A typo adds, drops or replaces a byte, or swaps two neighbours.
+func editDistance(a, b string) int {
+	d := make([][]int, len(a)+1) // from a[:i] to b[:j]
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
+				d[i][j] = 1 + min(d[i-2][j-2], d[i-1][j], d[i][j-1])
+			default:
+				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
+			}
+		}
+	}
+	return d[len(a)][len(b)]
+}
+
+// Operands returns the words that are neither flags nor their values. It sets no flag.
+func Operands(words []string, flagSets ...*pflag.FlagSet) ([]string, error) {
+	all := pflag.NewFlagSet("", pflag.ContinueOnError)
+	all.Usage = func() {}
+	all.SetNormalizeFunc(flagSets[0].GetNormalizeFunc())
+	for _, flags := range flagSets {
+		all.AddFlagSet(flags)
+	}
+	err := all.ParseAll(words, func(*pflag.Flag, string) error { return nil })
+	return all.Args(), err
 }

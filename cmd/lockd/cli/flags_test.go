@@ -3,9 +3,10 @@ package cli
 import "testing"
 
 func TestNearest(t *testing.T) {
-	known := []string{"listen", "peer-listen", "data-dir", "election"}
+	known := []string{"listen", "peer-listen", "data-dir", "election", "remove", "peer-ca"}
 	for unknown, want := range map[string]string{
 		"liste": "listen", "peerlisten": "peer-listen", "DATA_DIR": "data-dir", "electoin": "election", "dir": "data-dir",
+		"listen-peer": "peer-listen", "remvoe": "remove", "restore": "", "revoke": "", "peer": "", "l": "", "": "",
 	} {
 		if got := nearestName(unknown, known); got != want {
 			t.Errorf("%s: %s", unknown, got)

@@ -119,21 +119,45 @@ func PrintError(stderr io.Writer, cmd *cobra.Command, err error) {
 
 // ExplainFlagError returns the UsageError for an error of pflag.
 func ExplainFlagError(cmd *cobra.Command, err error) error {
-	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		name := unknown.GetSpecifiedName()
-		return Usagef("unknown flag --%s%s", name, DidYouMean(name, "--", FlagNames(cmd.Flags())))
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
+		return UsageError{err}
 	}
-	return UsageError{err}
+	name, known := unknown.GetSpecifiedName(), FlagNames(cmd.Flags())
+	if letters, _, _ := strings.Cut(unknown.GetSpecifiedShortnames(), "="); letters != "" {
+		return Usagef("unknown flag -%s%s", name, DidYouMean(letters, "--", known))
+	}
+	if name == "json" && cmd.Flags().Lookup("output") != nil {
+		return Usagef("unknown flag --json; write --output json")
+	}
+	return Usagef("unknown flag --%s%s", name, DidYouMean(name, "--", known))
 }
 
-// NoArgs refuses arguments: they are misspelt subcommands.
+// NoArgs refuses arguments. If cmd has subcommands, an argument is a misspelt or misplaced one.
 func NoArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
+	}
+	if !cmd.HasSubCommands() {
+		return fmt.Errorf("unexpected argument %q", args[0])
+	}
+	if paths := commandsNamed(cmd.Root(), args[0]); len(paths) > 0 {
+		return fmt.Errorf("unknown command %s; there is %s", args[0], strings.Join(paths, ", and "))
 	}
 	var names []string
 	for _, c := range cmd.Commands() {
 		names = append(names, c.Name())
 	}
 	return fmt.Errorf("unknown command %s%s", args[0], DidYouMean(args[0], cmd.CommandPath()+" ", names))
+}
+
+// commandsNamed returns the paths of the commands with a name, at any depth below parent.
+func commandsNamed(parent *cobra.Command, name string) (paths []string) {
+	for _, c := range parent.Commands() {
+		if c.Name() == name {
+			paths = append(paths, c.CommandPath())
+		}
+		paths = append(paths, commandsNamed(c, name)...)
+	}
+	return paths
 }

@@ -30,9 +30,9 @@ func Commands() []*cobra.Command {
 	return []*cobra.Command{
 		run,
 		acquire,
-		cli.NewCommand("keepalive [flags]", "renew the lease in LOCKD_LEASE", cobra.NoArgs, keepaliveCommand),
+		cli.NewCommand("keepalive [flags]", "renew the lease in LOCKD_LEASE", noLeaseArgs, keepaliveCommand),
 		cli.NewCommand("release [flags]", "release the lease in LOCKD_LEASE and its locks",
-			cobra.NoArgs, releaseCommand),
+			noLeaseArgs, releaseCommand),
 		cli.NewCommand("locks [flags] [NAMESPACE[/PREFIX]]", "list locks and their holders",
 			cobra.MaximumNArgs(1), locksCommand),
 		cli.NewCommand("status [flags] [NAME]", "show the longest waits and deadlocks, or one lock and its queue",
@@ -41,7 +41,7 @@ func Commands() []*cobra.Command {
 		leasesCommand(),
 		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
 			cobra.ExactArgs(1), watchCommand),
-		cli.NewCommand("bench [flags]", "benchmark a running cluster", cobra.NoArgs, benchCommand),
+		cli.NewCommand("bench [flags]", "benchmark a running cluster", cli.NoArgs, benchCommand),
 		clusterCommand(),
 		accessCommand(),
 	}
@@ -54,4 +54,12 @@ func noArgsOrHelp(cmd *cobra.Command, args []string) error {
 		return pflag.ErrHelp
 	}
 	return cli.NoArgs(cmd, args)
+}
+
+// noLeaseArgs refuses a lock or a lease as an argument. It does not quote it, because a lease is a secret.
+func noLeaseArgs(_ *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	return cli.Usagef("takes no argument: put the lease that lockd acquire has printed in %s", leaseVariable)
 }

@@ -50,8 +50,32 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 				return err
 			}
 		}
-		return c.print(locks, func(out io.Writer) { writeLocks(out, locks) })
+		return c.print(locks, func(out io.Writer) {
+			if len(locks) == 0 {
+				fmt.Fprintln(out, noLocksText(namespace, prefix, *onlyWaiting))
+				return
+			}
+			writeLocks(out, locks)
+		})
 	})
+}
+
+// noLocksText says what was searched. Other commands take a single word for a lock, so "no locks" alone would suggest
+// that this lock is free.
+func noLocksText(namespace, prefix string, onlyWaiting bool) string {
+	text := "no locks"
+	if onlyWaiting {
+		text += " with waiters"
+	}
+	if namespace != "" {
+		text += fmt.Sprintf(" in the namespace %q", namespace)
+	}
+	if prefix != "" {
+		text += fmt.Sprintf(" begin with %q", prefix)
+	} else if namespace != "" {
+		text += `; "lockd status NAME" shows a single lock`
+	}
+	return text
 }
 
 // readPages reads all pages of a list, and returns them as one.
@@ -88,10 +112,6 @@ func (c *call) readRemainingHolders(ctx context.Context, l *api.LockState) (page
 }
 
 func writeLocks(out io.Writer, locks []api.LockState) {
-	if len(locks) == 0 {
-		fmt.Fprintln(out, "no locks")
-		return
-	}
 	var rows [][]string
 	for _, l := range locks {
 		row := []string{l.Namespace + "/" + l.Lock, lockSummary(&l), "", "", formatNumber(uint64(l.QueueLength))}
