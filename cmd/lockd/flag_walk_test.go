@@ -29,7 +29,7 @@ import (
 
 // walkOperands complete the command lines. Other commands get a 1 for each argument that they require.
 var walkOperands = map[string]string{
-	"run": "--owner=o held -- true", "acquire": "--owner=o held", "take": "a --reason=r",
+	"run": "held --owner=o", "acquire": "held --owner=o", "take": "a --reason=r",
 	"leases end":           "990kv61npojr00h39ijom2f9iuq4bfrm --reason=r",
 	"cluster groups reset": "1 --lost=n2 --accept-data-loss", "cluster backup": "backup.zip",
 	"access enable": "--yes", "access can": "a read", "access token": "a read",
@@ -147,6 +147,8 @@ func (w *flagWalk) ServeHTTP(response http.ResponseWriter, r *http.Request) {
 	w.mu.Unlock()
 	status, text := http.StatusOK, walkResponse
 	switch isAcquire := strings.HasSuffix(r.URL.Path, "/acquire"); {
+	case r.URL.Path == "/v1/multilock/acquire":
+		status, text = http.StatusBadRequest, `{"code":"invalid_request"}`
 	case isAcquire && bytes.Contains(body, []byte(`"wait":"0s"`)):
 		status, text = http.StatusConflict, `{"code":"lock_held"}`
 	case isAcquire:
@@ -162,15 +164,23 @@ func (w *flagWalk) ServeHTTP(response http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(response, text)
 }
 
-// observe runs a command with more flags, and returns all that it has done.
-func (w *flagWalk) observe(cmd *cobra.Command, flags string) string {
-	command := strings.TrimPrefix(cmd.CommandPath(), "lockd ")
-	operands, hasOperands := walkOperands[command]
+// requiredWords returns the least that must follow a command: its operands, then its flags.
+func requiredWords(cmd *cobra.Command) []string {
+	operands, hasOperands := walkOperands[strings.TrimPrefix(cmd.CommandPath(), "lockd ")]
 	for !hasOperands && cmd.ValidateArgs(strings.Fields(operands)) != nil {
 		operands += " 1"
 	}
-	operands, child, _ := strings.Cut(operands, " -- ")
-	args := strings.Fields(command + " " + operands + " " + flags)
+	return strings.Fields(operands)
+}
+
+// observe runs a command with more flags, and returns all that it has done.
+func (w *flagWalk) observe(cmd *cobra.Command, flags string) string {
+	return w.observeWords(cmd, append(requiredWords(cmd), strings.Fields(flags)...))
+}
+
+func (w *flagWalk) observeWords(cmd *cobra.Command, words []string) string {
+	command := strings.TrimPrefix(cmd.CommandPath(), "lockd ")
+	args := append(strings.Fields(command), words...)
 	ctx, cancel := context.WithCancel(w.t.Context()) // a deadline would show in the requests
 	defer cancel()
 	defer time.AfterFunc(hangTimeout, cancel).Stop()
@@ -178,8 +188,8 @@ func (w *flagWalk) observe(cmd *cobra.Command, flags string) string {
 	var status int
 	switch command {
 	case "run", "acquire": // run executes its own binary, and the renewals of acquire end only with the process
-		if child != "" {
-			args = append(args, "--", child)
+		if command == "run" {
+			args = append(args, "--", "true")
 		}
 		process := exec.CommandContext(ctx, os.Args[0], args...)
 		process.Env, process.Stdout, process.Stderr = append(os.Environ(), runMainVariable+"=1"), &stdout, &stderr

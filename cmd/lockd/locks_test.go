@@ -166,7 +166,7 @@ func TestLocksAndStatus(t *testing.T) {
 		"locks":                     {"apis/maps  1 of 5 permits  alice  ", "jobs/a     exclusive ", "jobs/b/1   shared by 1 "},
 		"locks jobs/b":              {"jobs/b/1  shared by 1"},
 		"locks --waiting":           {"LOCK    STATE      OWNER  SINCE  WAITING\njobs/a  exclusive  alice  "},
-		"locks nothing":             {"no locks\n"},
+		"locks nothing":             {"no locks in the namespace"},
 		"locks --output json":       {`"namespace": "apis"`},
 		"status":                    {"LOCK    WAITED  WAITER  HOLDER  HELD  LAST-HEARD\njobs/a  "},
 		"status --output json":      {`"waits_count": 1`, `"behind": [`},

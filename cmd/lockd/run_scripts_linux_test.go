@@ -73,6 +73,7 @@ func TestRunInScripts(t *testing.T) {
 			"125", "default/x: metadata must be at most 4 KiB"},
 		"the lock is taken away": {`lockd run --ttl 12s $a -- sh -c 'lockd take --reason test $a >/dev/null
 			exec sleep 600'; echo $?`, "124", "to end: the lock was taken away"},
+		"an empty address": {`lockd run --addr "" $a -- printenv LOCKD_ADDR | grep -cF $LOCKD_ADDR`, "1", "is empty"},
 		"a script without #!": {`echo 'echo "$1"' >old; printf '\177ELF\0\n' >binary; chmod +x old binary
 			lockd run $a -- ./old 1; PATH=.:$PATH lockd run $a -- old 2; lockd run $a -- ./binary; echo $?`,
 			"1 2 126", "exec format error"},
@@ -150,7 +151,7 @@ func TestReleaseUnderRun(t *testing.T) {
 	const (
 		rival = `; env -u LOCKD_LEASE lockd run -n $a -- true; echo $?`
 		kept  = "nothing was released"
-		ended = `lockd run --hold 1h $a -- sh -c 'export -p >variables'; . ./variables; `
+		ended = `lockd run --ttl 1h $a -- sh -c 'export -p >variables; kill -KILL $PPID'; . ./variables; `
 	)
 	runScripts(t, map[string]scriptCase{
 		"the inherited lease": {`lockd run $a -- sh -c 'lockd release; echo $?` + rival + `'`, "0 75", kept},
@@ -160,7 +161,7 @@ func TestReleaseUnderRun(t *testing.T) {
 			rival + `'`, "0", ""},
 		"beside the run": {`lockd run $a -- sh -c 'export -p >variables; echo >started; read x <finish' &
 			read x <started; . ./variables; lockd release` + rival + `; echo >finish; wait`, "75", kept},
-		"after the run": {ended + `lockd release` + rival, "0", ""},
+		"after a crash": {ended + `lockd release` + rival, "0", ""},
 		"on another host": {ended + `_LOCKD_OUTER_RUNS=$(echo "$_LOCKD_OUTER_RUNS" | sed 's/"pid_space":"/&x/')
 			lockd release` + rival, "75", kept},
 	})

@@ -24,6 +24,8 @@ func TestUnusedFlags(t *testing.T) {
 		"access enable --yes --addr=n1.invalid:8080":       "--addr " + refused,
 		"status --cacert=ca.pem --addr=http://n1.invalid":  "--cacert " + refused,
 		"status --client-cert=c.pem --client-key=c.key":    "--client-cert " + refused,
+		"access enable --yes --data-dir=":                  "--data-dir " + refused,
+		"leases --owner=":                                  "--owner " + warned,
 		"access list --ttl=1h":                             "--ttl " + warned,
 		"access token a read --yes":                        "--yes " + warned,
 		"access recover --token-file=t":                    "--token-file " + warned,

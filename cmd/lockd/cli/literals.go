@@ -35,13 +35,22 @@ func AcceptLiterals(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		switch f.Value.Type() {
 		case "duration", "int", "int32", "int64", "uint", "uint32", "uint64":
-			f.Value = literalValue{PlainValue(f.Value)}
+			f.Value = literalValue{withoutLiterals(f.Value)}
 		}
 	})
 }
 
-// PlainValue undoes AcceptLiterals for one value. pflag needs its own types to leave a default of zero out of the help.
+// PlainValue undoes AcceptLiterals and RecordUses for one value. pflag needs its own types to leave a default of zero
+// out of the help.
 func PlainValue(value pflag.Value) pflag.Value {
+	value = withoutLiterals(value)
+	if recorded, ok := value.(*recordedValue); ok {
+		return recorded.Value
+	}
+	return value
+}
+
+func withoutLiterals(value pflag.Value) pflag.Value {
 	if wrapped, ok := value.(literalValue); ok {
 		return wrapped.Value
 	}

@@ -3,6 +3,8 @@ package cli
 import (
 	"fmt"
 
+	"github.com/spf13/pflag"
+
 	"lockd/internal/access"
 )
 
@@ -32,4 +34,13 @@ func (c *Call) RefuseUnused(reason string, names ...string) error {
 		}
 	}
 	return nil
+}
+
+// WarnEmpty warns of each flag whose empty value is taken for "not given". It is likely an unset shell variable.
+func (c *Call) WarnEmpty() {
+	c.Flags.Visit(func(f *pflag.Flag) {
+		if f.Value.Type() == "string" && f.Value.String() == "" && f.DefValue == "" {
+			c.WarnUnused("its value is empty", f.Name)
+		}
+	})
 }

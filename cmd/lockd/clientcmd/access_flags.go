@@ -80,6 +80,9 @@ const usesAdminSocket = "the command uses the admin socket in the data directory
 // findLocalNode selects the data directory for the verbs that work only through the admin socket.
 func (c *accessCall) findLocalNode(line *cli.Call) error {
 	if c.dataDir == "" {
+		if err := line.RefuseUnused("it is empty, and the default may be another cluster's", "data-dir"); err != nil {
+			return err
+		}
 		// The user means another cluster, and the change to this one could not be undone.
 		addrs, err := client.ParseAddrs(strings.Join(c.nodes.addrs, ","))
 		if err != nil || slices.ContainsFunc(addrs, isElsewhere) {

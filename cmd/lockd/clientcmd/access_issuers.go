@@ -31,6 +31,9 @@ has grants, its URL and name claim cannot change.`
 // maxIssuerFileBytes is the size of a request's body. It keeps a wrong file, such as a device, out of memory.
 const maxIssuerFileBytes = 64 << 10
 
+// issuerFlags are the settings of an issuer. It has one of each.
+var issuerFlags = []string{"url", "audience", "name-claim", "jwks-file", "ca-file"}
+
 // addIssuerCall is a call of lockd access issuer add.
 type addIssuerCall struct {
 	*accessCall
@@ -49,6 +52,7 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 	f.StringVar(&a.request.NameClaim, "name-claim", "sub", "the `claim` that names the caller")
 	f.StringVar(&a.jwksFile, "jwks-file", "", "`file` with the issuer's public keys, if the nodes cannot fetch them")
 	f.StringVar(&a.caFile, "ca-file", "", "`file` with the CA certificate of the issuer's server; default: the system's CAs")
+	cli.RecordUses(f, issuerFlags...)
 
 	cmd := c.verb("issuer", "manage the issuers whose JWTs the cluster accepts", noArgsOrHelp, c.listIssuers)
 	cmd.Long = issuerHelp
@@ -59,6 +63,9 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 }
 
 func (c *addIssuerCall) addIssuer(ctx context.Context) error {
+	for _, name := range issuerFlags {
+		c.WarnRepeated(name)
+	}
 	switch {
 	case c.request.URL == "":
 		return cli.Usagef("--url is required: the claim iss of the issuer's JWTs, such as https://gitlab.com")

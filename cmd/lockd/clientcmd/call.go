@@ -61,6 +61,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		if err := checkOutput(line); err != nil {
 			return err
 		}
+		line.WarnEmpty()
 		var httpClient *http.Client
 		if c.dataDir != "" {
 			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.

@@ -61,6 +61,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
+	cli.RecordUses(f, "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
 	o.nodes.bindFlags(f)
 }
 
@@ -130,6 +131,11 @@ func (o *lockOptions) check(names []string) error {
 // requests failed, or "". Unless there is an --owner, others see the user, the host and activity. It
 // reports if the access token ends soon.
 func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
+	if addrs, err := client.ParseAddrs(strings.Join(o.nodes.addrs, ",")); err == nil && len(addrs) == 0 {
+		// Package client has the same default, but the credentials and the command's variables must match it.
+		o.nodes.addrs = []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)}
+		report("warning: --addr has no effect: its value is empty")
+	}
 	c := o.nodes.newClient(report)
 	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.metadata
 	if c.Owner = o.owner; o.owner == "" {
@@ -233,9 +239,10 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 	out := new(call)
 	bindOutputFlag(f, &out.output)
 	return func(ctx context.Context, line *cli.Call) error {
-		if err := cmp.Or(o.check(line.Args), checkOutput(line)); err != nil {
+		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
 			return err
 		}
+		warnOfSlips(line, line.Args)
 		out.Call = line
 		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd acquire: %s\n", cli.SanitizeText(text)) }
 		if o.heldExit == 0 && cli.IsTerminal(line.Stderr) { // whoever writes the script sees it, and cron sends no mail
@@ -350,7 +357,7 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 		if isInUse {
 			c.Warnf("nothing was released: %s belongs to a lockd run, which releases it when its command exits",
 				leaseVariable)
-			return c.print(map[string]any{"released": []any{}}, func(io.Writer) {})
+			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
 		}
 		r := client.Request{Method: http.MethodDelete, Path: path, IdempotencyKey: rand.Text()}
 		return show(ctx, c, r, func(io.Writer, *struct{}) {})

@@ -28,6 +28,9 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 		namespace, prefix, _ := strings.Cut(c.Flags.Arg(0), "/")
 		namespaces := []string{namespace}
 		if namespace == "" {
+			if len(c.Args) > 0 && prefix == "" {
+				c.Warnf("the namespace is empty, so all namespaces are listed")
+			}
 			all, err := c.readPages(ctx, "/v1/namespaces", url.Values{})
 			if err != nil {
 				return err

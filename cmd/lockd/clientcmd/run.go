@@ -59,6 +59,7 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 			"default: no limit")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
+	cli.RecordUses(f, "exclusive", "hold", "command")
 	return o.run
 }
 
@@ -69,7 +70,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if err != nil {
 		return err
 	}
-	if err := o.check(names, line.Flags); err != nil {
+	if err := cmp.Or(checkLimits(line, names), o.check(names, line.Flags)); err != nil {
 		return err
 	}
 	var exit supervisor.Exit
@@ -86,6 +87,8 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if s != nil {
 		return o.supervise(s, names, command, report)
 	}
+	line.Stderr = messages
+	warnOfSlips(line, names)                           // only here, or the supervisor would print the warnings again
 	if _, err := findCommand(command[0]); err != nil { // before the lock is taken
 		return startError(err)
 	}

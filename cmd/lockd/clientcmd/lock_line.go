@@ -1,0 +1,102 @@
+package clientcmd
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"lockd/cmd/lockd/cli"
+)
+
+// The command lines of lockd run and lockd acquire can be valid, and still mean something else than they seem to: each
+// flag applies to all locks, and each word before -- is a lock.
+
+// checkLimits refuses a line that gives its locks different limits. The last one would apply to all, and admit too
+// many holders. Limits that all stand before the names, or all after them, override each other as other flags do.
+func checkLimits(line *cli.Call, names []string) error {
+	uses := line.Uses("limit")
+	if len(names) == 1 || !uses.Differ() || uses[len(uses)-1].ArgsBefore == 0 || uses[0].ArgsBefore == len(names) {
+		return nil
+	}
+	return cli.Usagef("one --limit applies to all locks; for different limits, take each lock with its own command, " +
+		"as in: lockd run --limit 1 a -- lockd run --limit 4 b -- COMMAND")
+}
+
+// warnOfSlips warns of the parts of a line that were probably meant otherwise.
+func warnOfSlips(line *cli.Call, names []string) {
+	line.WarnEmpty()
+	line.WarnRepeated("command")
+	warnOfFlagsBetween(line, names)
+	warnOfCommandWords(line, names)
+}
+
+func warnOfFlagsBetween(line *cli.Call, names []string) {
+	isBetween := func(u cli.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
+	for _, flag := range []string{"shared", "exclusive", "limit", "permits", "pool"} {
+		if slices.ContainsFunc(line.Uses(flag), isBetween) {
+			line.Warnf("--%s applies to all locks (%s); put it before them, or take each lock with its own command",
+				flag, strings.Join(names, ", "))
+		}
+	}
+	for _, flag := range []string{"ttl", "hold", "wait", "owner"} {
+		if uses := line.Uses(flag); uses.Differ() && slices.ContainsFunc(uses, isBetween) {
+			line.Warnf("the last --%s applies to all locks (%s)", flag, strings.Join(names, ", "))
+		}
+	}
+}
+
+// warnOfCommandWords warns if a lock after the first follows the -- of lockd acquire, or has the name of a program.
+func warnOfCommandWords(line *cli.Call, names []string) {
+	const warning = "this takes the locks %s; %s, write: lockd run %s"
+	locks, words := strings.Join(names, ", "), line.Words[1:]
+	if dash := line.Flags.ArgsLenAtDash(); dash > 0 && dash < len(names) {
+		line.Warnf(warning, locks, "to run a command", shownLine(words, len(names)-dash))
+		return
+	}
+	command := line.Args[len(names):]
+	for i, name := range names {
+		if i == 0 || len(command) > 0 && name == command[0] { // a lock is often named after its job
+			continue
+		}
+		if _, err := findCommand(name); err == nil {
+			at := indexOfOperand(line, words, i)
+			meant := slices.Concat(words[:at], []string{"--"}, words[at:])
+			line.Warnf(warning, locks, "if "+name+" is the command", shownLine(meant, len(command)))
+			return
+		}
+	}
+}
+
+// indexOfOperand returns where line.Args[n] stands in words. A flag's value may have the same text.
+func indexOfOperand(line *cli.Call, words []string, n int) int {
+	for i := range words {
+		if operands, err := cli.Operands(words[:i+1], line.Flags); err == nil && len(operands) > n {
+			return i
+		}
+	}
+	return len(words)
+}
+
+var (
+	unquotedWord    = regexp.MustCompile(`^[\w./:,=@+-]+$`)
+	pathLikeWord    = regexp.MustCompile(`^[\w./][\w./-]*$`)
+	urlWithPassword = regexp.MustCompile(`:.*@`)
+)
+
+// shownLine quotes words for a shell. The last commandLength of them are the user's command. Warnings end up in logs,
+// so it is cut at its first option, assignment or script, which may have a password.
+func shownLine(words []string, commandLength int) string {
+	var shown []string
+	for i, word := range words {
+		switch {
+		case i >= len(words)-commandLength && !pathLikeWord.MatchString(word):
+			return strings.Join(append(shown, "..."), " ")
+		case urlWithPassword.MatchString(word):
+			word = "..."
+		case !unquotedWord.MatchString(word):
+			word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+		shown = append(shown, word)
+	}
+	return strings.Join(shown, " ")
+}

@@ -1,0 +1,48 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"lockd/client/lockdtest"
+)
+
+func TestLinesThatSeemToMeanSomethingElse(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	const refusal = "one --limit applies to all locks"
+	for _, tt := range []struct{ line, message string }{
+		{"run --limit 1 a --limit 4 b -- true", refusal},
+		{"acquire a --limit 1 b --limit 4", refusal},
+		{"acquire a --limit 1 --limit 4 b", refusal},
+		{"run --limit 1 --limit 4 --permits 3 a b -- true", ""},
+		{"run --limit 1 a --limit 4 --permits 3 -- true", ""},
+		{"run a b --limit 1 --limit 4 -- true", ""},
+		{"run --limit 2 a --limit 2.0 b -- true", "warning: --limit applies to all locks (a, b)"},
+		{"run a -ns b -- true", "--shared applies to all locks (a, b)"},
+		{"run a --pool p,q b -- true", "--pool applies to all"},
+		{"run --ttl 1h a --ttl 2h b -- true", "the last --ttl applies to all"},
+		{"run a -c false -c true", "only the last one counts"},
+		{"run --owner env a env -n web -- true cache", "the locks a, env, web; if env is the command, " +
+			"write: lockd run --owner env a -- env -n web -- true cache\n"},
+		{"run --nb --meta k=$v --meta url=//u:secret@h a env -- true -psecret",
+			"lockd run --nb --meta 'k=$v' --meta ... a -- env -- true ...\n"},
+		{"run env default/sh true -- true", ""},
+		{"acquire c -- job 1", "the locks c, job, 1; to run a command, write: lockd run c -- job 1\n"},
+		{"acquire d true", "write: lockd run d -- true\n"},
+		{"acquire -- e f", ""},
+	} {
+		var stderr bytes.Buffer
+		cmd := lockdProcess(node, strings.Fields(tt.line)...)
+		cmd.Stderr = &stderr
+		isRefused := errors.As(cmd.Run(), new(*exec.ExitError))
+		// Only the empty text contains "" exactly once.
+		if cmd.ProcessState == nil || isRefused != (tt.message == refusal) ||
+			strings.Count(stderr.String(), tt.message) != 1 {
+			t.Errorf("lockd %s: %v, want %q once in\n%s", tt.line, cmd.ProcessState, tt.message, &stderr)
+		}
+	}
+}
