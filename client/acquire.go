@@ -226,6 +226,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	switch {
 	case isHeld:
 		a.refusal = err
+		a.nodeErrs.forget(answer.node)
 		a.noteStillWaiting(answer.sentAt, now)
 	case errors.Is(err, ErrLost) && a.supersedes():
 		// Under a new key, the request would supersede those that have come since.
@@ -241,8 +242,11 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
 	}
-	if a.refusal == nil && len(a.openNodes) == 0 && a.nodeErrs.allRefuseCertificate(a.client.nodes.all()) {
+	if a.refusal == nil && len(a.openNodes) == 0 && a.nodeErrs.all(a.client.nodes.all(), isClientCertificateRefused) {
 		return nil, a.giveUp(a.nodeErrs.explain(err)) // as final as a 401; an unlimited wait would hang silently
+	}
+	if len(a.openNodes) == 0 && a.nodeErrs.all(a.client.nodes.all(), isForeign) {
+		return nil, a.giveUp(newWrongClusterError(a.nodeErrs.explain(err)))
 	}
 	if a.refusal != nil && a.plan.isOver(now) {
 		if isHeld {

@@ -49,7 +49,7 @@ func failedUndo() *undo { return completedUndo(false) }
 func mayHideSend(failure error) bool {
 	e, ok := errors.AsType[*Error](failure)
 	if !ok {
-		return false
+		return isForeign(failure)
 	}
 	isFromInnerProxy := e.Code == "" && isRetryable(e) // such as the rate limit of a proxy in front of one node
 	return isFromInnerProxy || e.Code == api.Unavailable || e.Code == api.QuotaExceeded || isStaleToken(failure)

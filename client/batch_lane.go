@@ -51,6 +51,7 @@ type batch struct {
 	waiting   int  // calls that are not settled
 	isInDoubt bool // a send may have applied operations without returning their results
 	refusals  int  // of the whole request, which a retry at the same node would not change
+	nodeErrs  nodeFailures
 	// wasFailedByProxy is set if the last response has not come from a node.
 	wasFailedByProxy bool
 	// undoByReplay is set by keepForReplay, before the batch is finished.
@@ -229,7 +230,8 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 		return nil
 	}
 	sent.queue.flush()
-	if sent.refusals >= len(b.client.nodes.all()) {
+	sent.nodeErrs.add(failure)
+	if nodes := b.client.nodes.all(); sent.refusals >= len(nodes) || sent.nodeErrs.all(nodes, isForeign) {
 		sent.finish(true) // no node will reveal the results
 		return nil
 	}

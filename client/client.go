@@ -75,6 +75,9 @@ type Client struct {
 	// Credentials are for https:// addresses and for nodes that ask who the client is.
 	// New takes them from the environment.
 	Credentials Credentials
+	// ClusterID, if set, makes the client skip the nodes of other clusters. If all nodes are such, Lock, TryLock and
+	// Do fail with the code api.WrongCluster. "lockd cluster status" shows the id. New takes it from LOCKD_CLUSTER_ID.
+	ClusterID string
 	// IgnoreLeaderHints keeps the client to the addresses that New was given. By default it saves a
 	// hop by sending requests to the leader that a node names, once it has confirmed that the address
 	// belongs to the same cluster. New sets it unless LOCKD_IGNORE_LEADER_HINTS is empty, 0 or false.
@@ -90,6 +93,9 @@ type Client struct {
 	// ObserveTokenExpiry is called, in the same way, after each answer that tells when the access
 	// token ends. Nodes tell that in its last 14 days.
 	ObserveTokenExpiry func(time.Time)
+	// ObserveWarning is called, in the same way, with a problem that fails no call, such as addresses that lead to
+	// two clusters. If it is nil, warnings go to package log.
+	ObserveWarning func(text string)
 
 	nodes      *nodeList
 	clock      func() time.Duration // see newClock
@@ -103,6 +109,9 @@ type Client struct {
 	batcher    *batcher
 	cleanups   backgroundCalls // requests that outlive the call that began them
 	probes     backgroundCalls // of leader hints
+
+	firstCluster        atomic.Pointer[clusterSighting]
+	hasWarnedOfClusters atomic.Bool
 }
 
 // Call describes one request to one node.
@@ -135,6 +144,7 @@ func New(addrs ...string) *Client {
 		clock:       newClock(),
 		lookupIP:    lookupIP,
 		Credentials: CredentialsFromEnvironment(),
+		ClusterID:   os.Getenv("LOCKD_CLUSTER_ID"),
 	}
 	c.IgnoreLeaderHints = ignoreLeaderHintsFromEnvironment()
 	if err != nil {
@@ -152,6 +162,9 @@ func New(addrs ...string) *Client {
 func (c *Client) Check() error {
 	if c.addrErr != nil {
 		return c.addrErr
+	}
+	if _, err := c.wantedCluster(); err != nil {
+		return err
 	}
 	if _, err := c.httpClient(""); err != nil {
 		return err

@@ -22,11 +22,10 @@ import (
 //  2. Each request to a hint names the cluster, and any other cluster refuses it.
 //  3. A response from a hint counts only if it names the cluster.
 //
-// Probes run in the background, so no call waits for one. Requests to configured addresses name no
-// cluster: those addresses define it, and after a restore they lead to one with a new id.
+// Probes run in the background, so no call waits for one. Without a ClusterID, requests to configured
+// addresses name no cluster: those addresses define it, and after a restore they lead to one with a new id.
 
 const (
-	clusterHeader = "Lockd-Cluster"
 	// hintTimeout is how long a hint may be silent before a configured address gets the request.
 	hintTimeout = time.Second
 	// hintLifetime is how long a probe confirms a hint. After that, a configured node has to name the
@@ -85,6 +84,7 @@ func (c *Client) probe(ctx context.Context, node, cluster string) error {
 	if err != nil {
 		return err
 	}
+	req.Header.Set(clusterHeader, cluster)
 	resp, err := httpClient.Do(req)
 	if err != nil {
 		return err

@@ -53,9 +53,10 @@ type Request struct {
 //
 // errors.As finds an *Error in the error. If no node has succeeded or refused, its Code is
 // api.Unavailable if the request has certainly not been carried out, and else
-// api.OutcomeUnknown: then only a request with the same IdempotencyKey is safe.
+// api.OutcomeUnknown: then only a request with the same IdempotencyKey is safe. See also ClusterID.
 func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 	var failures []error // the last one of each node
+	var nodeErrs nodeFailures
 	isReached, mayBeDone, isResolvedAgain := false, false, false
 	hadStaleToken := false // such a 401 may have ended a wait just after its grant
 	c.awaitFirstNode(ctx)
@@ -73,6 +74,13 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 		}
 		nodes := len(known)
 		failures = append(failures[max(len(failures)-nodes+1, 0):], err)
+		nodeErrs.add(err)
+		if nodeErrs.all(c.nodes.all(), isForeign) {
+			if mayBeDone || hadStaleToken {
+				return newNoAnswerError(failures, true)
+			}
+			return newWrongClusterError(nodeErrs.explain(err))
+		}
 		if !isReached && attempts >= nodes {
 			current := c.Nodes(ctx) // a name may have other addresses by now
 			if slices.Equal(current, known) || isResolvedAgain {
@@ -96,7 +104,7 @@ var errNotSendable = errors.New("lockd: the request cannot be sent")
 // SendTo sends a request once, to the node at addr, and returns the answer as it comes. It
 // is for what Do cannot decode, such as the events of a namespace. The caller has to close
 // the body. An answer other than success comes together with an *Error, and only then its
-// body need not be closed.
+// body need not be closed. A response that ClusterID rules out comes closed, with an error that is no *Error.
 func (c *Client) SendTo(ctx context.Context, addr string, r Request) (*http.Response, error) {
 	if r.Lock == (api.LockName{}) {
 		return c.roundTrip(ctx, addr, r.Path, &r)
@@ -134,6 +142,13 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if r.IdempotencyKey != "" {
 		req.Header.Set("Idempotency-Key", r.IdempotencyKey)
 	}
+	cluster, err := c.wantedCluster()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
+	}
+	if cluster != "" {
+		req.Header.Set(clusterHeader, cluster)
+	}
 	if err := c.Authorize(req); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
@@ -156,9 +171,24 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err != nil {
 		return nil, err
 	}
+	resp, failure := readFailure(resp)
+	if resp == nil {
+		return nil, failure
+	}
+	if err := checkCluster(cluster, resp, failure); err != nil {
+		resp.Body.Close()
+		return resp, err
+	}
+	c.warnOfSecondCluster(baseURL(addr), resp.Header.Get(clusterHeader))
 	if expiry, err := time.Parse(time.RFC3339, resp.Header.Get("Lockd-Token-Expires")); err == nil && c.ObserveTokenExpiry != nil {
 		c.ObserveTokenExpiry(expiry)
 	}
+	return resp, failure
+}
+
+// readFailure returns a success as it is, and any other response with its body in memory and an *Error. It returns no
+// response if that body cannot be read.
+func readFailure(resp *http.Response) (*http.Response, error) {
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
 	}
@@ -205,7 +235,7 @@ func (c *Client) send(
 	return c.sendTo(ctx, node, r, timeout, answer)
 }
 
-// unsentError is a failed connection: the node has not got the request.
+// unsentError is a failed connection, or the refusal of another cluster: our cluster has not got the request.
 type unsentError struct{ error }
 
 func (e unsentError) Unwrap() error { return e.error }
@@ -220,9 +250,10 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	defer cancel()
 	// An HTTP client repeats a request by itself if an old connection breaks. So the error
 	// alone does not tell whether there was a connection.
-	var wasConnected, usedOldConn atomic.Bool
+	var connections atomic.Int32
+	var usedOldConn atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) {
-		wasConnected.Store(true)
+		connections.Add(1)
 		if conn.Reused {
 			usedOldConn.Store(true)
 		}
@@ -232,15 +263,17 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	status, err := c.exchange(ctx, node, r, answer)
 	now := c.clock()
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
+	foreign, _ := errors.AsType[foreignError](err)
 	switch {
-	case isNetworkError && failed.Op == "dial" && !wasConnected.Load(),
+	case isNetworkError && failed.Op == "dial" && connections.Load() == 0,
+		foreign.isRefusal && connections.Load() <= 1,
 		isCertificateError(err) && !usedOldConn.Load():
 		err = unsentError{err}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
 		c.closeIdleConnections()
 	}
-	isUnusable := status == 0
+	isUnusable := status == 0 || isForeign(err)
 	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(r, err) {
 		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
 		err = hintError{err}
@@ -298,6 +331,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 		return 0, err
 	}
 	defer resp.Body.Close()
+	if isForeign(err) {
+		return resp.StatusCode, err
+	}
 	if cluster != "" && resp.Header.Get(clusterHeader) != cluster {
 		return resp.StatusCode, errOtherCluster
 	}

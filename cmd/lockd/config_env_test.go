@@ -14,13 +14,15 @@ import (
 func TestVariablesThatAreNoSettingsAreIgnored(t *testing.T) {
 	for _, name := range []string{
 		"PORT", "LISTEN_PORT", "HOST", "HOME", "NODE", "URL", "USER", "VERSION", "IMAGE", "OPTS", "BIN", "X", "",
-		"CLUSTER_ID", "CLIENT_ID", "LOG_DIR", "LOG_FILE", "NAMESPACE",
+		"CLIENT_ID", "LOG_DIR", "LOG_FILE", "NAMESPACE",
 		// Service links:
 		"SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_HTTP", "PORT_8080_TCP", "PORT_8080_TCP_ADDR", "PEER_PORT",
 		"PEER_SERVICE_HOST", "CLUSTER_PORT", "ENV_PATH",
 	} {
 		variable := "LOCKD_" + name
-		c, err := loadConfig(nil, []string{variable + "=9000", "PATH=/bin", "LOCKD_ADDR=n1:8080", "LOCKD_NAME=n7"})
+		c, err := loadConfig(nil, []string{
+			variable + "=9000", "PATH=/bin", "LOCKD_ADDR=n1:8080", "LOCKD_CLUSTER_ID=any", "LOCKD_NAME=n7",
+		})
 		if err != nil || c.Name != "n7" || !slices.Equal(c.ignoredVariables, []string{variable}) {
 			t.Errorf("%s: name %q, ignored %v, error %v", variable, c.Name, c.ignoredVariables, err)
 		}

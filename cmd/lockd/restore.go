@@ -117,6 +117,8 @@ func (r *restoreOptions) restoreCluster(ctx context.Context, stdout, stderr io.W
 	r.printLeaseRules(stdout, restored.RestoreSummary)
 	printTokenRules(stdout, restored.RestoreSummary)
 	printLeaseKeyRules(stdout, restored.RestoreSummary)
+	fmt.Fprintln(stdout, "The cluster has a new id. Change LOCKD_CLUSTER_ID wherever it is set, or those clients "+
+		"refuse the cluster. Once it is served, this shows the id: LOCKD_CLUSTER_ID= lockd cluster status")
 	r.warnOfChangedLayout(stdout, restored.RestoreSummary)
 	err = r.reportAccess(stdout, restored.RestoreSummary)
 	r.printNextSteps(stdout, restored.RestoreSummary)

@@ -49,6 +49,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if status := restore(file); status != cli.ExitOK || !strings.Contains(stdout.String(), " 1 leases with 1 locks") || !strings.Contains(stdout.String(), "accepts the earlier one for 1h0m0s") || !strings.Contains(stdout.String(), "No lock is granted for the first 1s") {
 		t.Fatalf("restore: %d, %s%s", status, &stdout, &stderr)
 	}
+	wantText(t, "restore", stdout.String(), "Change LOCKD_CLUSTER_ID")
 	if status := restore(file); status != cli.ExitFailed || !strings.Contains(stderr.String(), "the data directory is not empty") {
 		t.Errorf("a cluster was restored over another: %d, %s", status, &stderr)
 	}

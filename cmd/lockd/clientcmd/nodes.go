@@ -35,6 +35,9 @@ const defaultAddr = "127.0.0.1:8080"
 // nodeFlags are the names of the flags in nodeOptions.
 var nodeFlags = []string{"addr", "cacert", "client-cert", "client-key", "token-file", "ignore-leader-hints"}
 
+// clusterVariable is read by package client.
+const clusterVariable = "LOCKD_CLUSTER_ID"
+
 // lockVariables are set for the command of lockd run, and by scripts that use lockd acquire.
 var lockVariables = []string{
 	"LOCKD_TOKEN", "LOCKD_FENCING_TOKEN", "LOCKD_LOCK", leaseVariable, slotVariable, resourceVariable,
@@ -43,7 +46,8 @@ var lockVariables = []string{
 // IsVariable reports whether only the commands of this package use an environment variable, so
 // that it is no setting of a node.
 func IsVariable(name string) bool {
-	return slices.Contains(lockVariables, name) || slices.ContainsFunc(nodeFlags, func(flag string) bool { return cli.EnvVariable(flag) == name })
+	return name == clusterVariable || slices.Contains(lockVariables, name) ||
+		slices.ContainsFunc(nodeFlags, func(flag string) bool { return cli.EnvVariable(flag) == name })
 }
 
 func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
@@ -75,6 +79,10 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	}
 	c := client.New(o.addrs...)
 	c.Credentials, c.IgnoreLeaderHints = o.credentials, o.ignoreLeaderHints
+	if o.flags == nil {
+		c.ClusterID = "" // like LOCKD_ADDR, it does not apply to an admin socket
+	}
+	c.ObserveWarning = func(text string) { report("warning: " + text) }
 	var once sync.Once
 	c.ObserveTokenExpiry = func(expiry time.Time) {
 		once.Do(func() {

@@ -1,0 +1,98 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"strings"
+
+	"lockd/api"
+)
+
+// A configured address can come to lead to another cluster, for example when its node restarts with an empty data
+// directory. That cluster would grant the same locks again, and report our leases as unknown. A client with a
+// ClusterID treats such a node as one that is down. Any other client cannot tell which cluster is right, and warns.
+
+const (
+	clusterHeader     = "Lockd-Cluster"
+	clusterIDLength   = 24
+	clusterIDAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567abcdefghijklmnopqrstuvwxyz"
+)
+
+// wantedCluster returns ClusterID as nodes write it, or "". The error leaves out the value, which may be a misplaced
+// secret.
+func (c *Client) wantedCluster() (string, error) {
+	id := unquote(c.ClusterID)
+	if id != "" && (len(id) != clusterIDLength || strings.Trim(id, clusterIDAlphabet) != "") {
+		return "", fmt.Errorf("the cluster id (LOCKD_CLUSTER_ID) is malformed: expected the %d letters and digits "+
+			`that "lockd cluster status" shows`, clusterIDLength)
+	}
+	return strings.ToUpper(id), nil
+}
+
+// foreignError replaces a response that is not known to be from the wanted cluster. It does not wrap the response's
+// error, so it is always retried, and never counts as ErrLost or ErrHeld.
+type foreignError struct {
+	wanted    string
+	actual    string // "" if the response names no cluster
+	isRefusal bool   // the node has responded with wrong_cluster, and done nothing
+}
+
+func (e foreignError) Error() string {
+	if e.actual == "" {
+		return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the response names no cluster: the node is too old, "+
+			"or a proxy drops the header %s", e.wanted, clusterHeader)
+	}
+	return fmt.Sprintf("LOCKD_CLUSTER_ID is %s, but the node belongs to cluster %.64q", e.wanted, e.actual)
+}
+
+func isForeign(err error) bool {
+	_, ok := errors.AsType[foreignError](err)
+	return ok
+}
+
+// checkCluster returns a foreignError unless a response counts. failure is the response's error, or nil.
+func checkCluster(wanted string, resp *http.Response, failure error) error {
+	actual := resp.Header.Get(clusterHeader)
+	if wanted == "" || actual == wanted {
+		return nil
+	}
+	// Proxies and nodes that are starting know no id. Their errors say nothing about a lock.
+	isInconclusive := failure != nil && (codeOf(failure) == "" || resp.StatusCode >= http.StatusInternalServerError)
+	if actual == "" && isInconclusive {
+		return nil
+	}
+	return foreignError{wanted: wanted, actual: actual, isRefusal: codeOf(failure) == api.WrongCluster}
+}
+
+// newWrongClusterError returns the final error of a call that has found all nodes to be foreign.
+func newWrongClusterError(failures error) *Error {
+	detail := fmt.Sprintf("no address leads to the right cluster: %v; check the addresses, "+
+		"or change the id if the cluster was restored", failures)
+	return &Error{api.Problem{Status: http.StatusMisdirectedRequest, Code: api.WrongCluster, Detail: detail}}
+}
+
+// clusterSighting is the cluster that a node has named.
+type clusterSighting struct{ node, cluster string }
+
+// warnOfSecondCluster warns once if configured nodes name different clusters. Hints have checks of their own.
+func (c *Client) warnOfSecondCluster(node, cluster string) {
+	if cluster == "" || !c.nodes.isNamed(node) {
+		return
+	}
+	if c.firstCluster.Load() == nil {
+		c.firstCluster.CompareAndSwap(nil, &clusterSighting{node, cluster})
+	}
+	first := c.firstCluster.Load()
+	if first.cluster == cluster || c.hasWarnedOfClusters.Swap(true) {
+		return
+	}
+	text := fmt.Sprintf("two clusters have responded, %.64q at %s and %.64q at %s; unless one has replaced the other, "+
+		"a lock can have two holders: set LOCKD_CLUSTER_ID to the right one", first.cluster, first.node, cluster, node)
+	if c.ObserveWarning != nil {
+		c.ObserveWarning(text)
+		return
+	}
+	log.Print("lockd: warning: ", text)
+}
