@@ -6,6 +6,8 @@ export interface ClientOptions {
    * Default: LOCKD_ADDR, or else 127.0.0.1:8080.
    */
   addrs?: string | readonly string[];
+  /** Skips the nodes of other clusters. `lockd cluster status` shows the id. Default: LOCKD_CLUSTER_ID. */
+  clusterId?: string;
   /** Shows others who holds the locks. Default: the names of the program and the host. */
   owner?: string;
   /** How long a lock stays closed after its holder has crashed: 1 second to 24 hours. Default: 30,000. */

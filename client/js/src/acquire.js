@@ -163,6 +163,7 @@ class Acquisition {
     const isHeld = failure.code === "lock_held";
     if (isHeld) {
       this.refusal = failure;
+      this.log.latest.delete(failure.node);
       this.confirmedAt = Math.max(this.confirmedAt, Math.min(sentAt + this.plan.requestWaitMs, now()));
     } else if (failure.isEnded && this.want.supersede) {
       // Under a new key, the request would cancel the newer ones that wait by now.
@@ -180,7 +181,10 @@ class Acquisition {
       return;
     }
     this.countClosedResponses(failure);
-    if (this.refusal && this.plan.isOver(now())) {
+    const wrongCluster = this.log.wrongCluster(this.nodes.order);
+    if (wrongCluster && this.openNodes.length === 0) {
+      this.giveUp(wrongCluster.toError(this.action));
+    } else if (this.refusal && this.plan.isOver(now())) {
       this.giveUp(this.refusal.toError(this.action), isHeld);
     } else if (this.closedResponses >= this.nodes.size && this.openNodes.length === 0) {
       this.giveUp(failure.toError(this.action));

@@ -25,7 +25,7 @@ class Failure {
    * @param {Node} node
    * @param {number} status 0 if there was no response
    * @param {Problem} problem
-   * @param {boolean} [wasSent] false if there was no connection
+   * @param {boolean} [wasSent] false if there was no connection, or another cluster has refused the request
    */
   constructor(node, status, problem, wasSent = true) {
     this.node = node;
@@ -37,6 +37,8 @@ class Failure {
     this.retryAfterMs = problem.retry_after_ms || 0;
     /** Whether it is a 401 that the next token from the file may cure. */
     this.hasStaleToken = false;
+    /** Whether it replaces a response that is not known to be from the wanted cluster. */
+    this.isForeign = false;
   }
 
   /** Whether the same request may succeed later or at another node. */
@@ -103,6 +105,21 @@ class FailureLog {
   add(failure) {
     this.latest.set(failure.node, failure);
     this.mayBeDone = this.mayBeDone || failure.mayBeDone;
+  }
+
+  /**
+   * Returns a final failure if the latest response of each node was foreign.
+   * @param {Node[]} nodes
+   * @returns {Failure | null}
+   */
+  wrongCluster(nodes) {
+    const failures = nodes.map((node) => this.latest.get(node));
+    if (!failures.every((failure) => failure && failure.isForeign)) {
+      return null;
+    }
+    const advice = "check the addresses, or change the id if the cluster was restored";
+    const detail = `no address leads to the right cluster${this.explain()}; ${advice}`;
+    return new Failure(nodes[0], 421, { code: "wrong_cluster", detail });
   }
 
   /** @returns {string} "" if there was no failure, or else text that continues a message */

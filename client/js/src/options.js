@@ -33,6 +33,7 @@ const metadata = [(value) => isObject(value) && Object.values(value).every(isStr
 /** @type {Record<keyof import("../lockd").ClientOptions, Rule>} */
 const CLIENT_OPTIONS = {
   addrs: [(value) => [value].flat().every(isString), "a string or an array of strings"],
+  clusterId: text,
   owner: text,
   ttlMs: [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`],
   token: text,

@@ -5,6 +5,7 @@ const os = require("node:os");
 const path = require("node:path");
 const { acquire } = require("./acquire");
 const { parseAddresses } = require("./addresses");
+const { ClusterCheck } = require("./cluster");
 const { tlsSource, tokenSource } = require("./credentials");
 const { ClientClosedError, LockdError, LockLostError } = require("./errors");
 const { NodeList } = require("./nodes");
@@ -28,13 +29,14 @@ class Session {
     const onWarning = options.onWarning || ((warning) => process.emitWarning(warning));
     /** @type {(warning: LockdError) => void} A handler that throws cannot disturb renewals or releases. */
     this.warn = (warning) => queueMicrotask(() => onWarning(warning));
-    const warnOfFile = (/** @type {string} */ problem) => this.warn(new LockdError(problem));
+    const warnOf = (/** @type {string} */ problem) => this.warn(new LockdError(problem));
     this.owner = options.owner === undefined ? defaultOwner() : options.owner;
     this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
     this.transport = new Transport(
       new NodeList(addresses, options.lookup || dns.lookup),
-      tokenSource(options, addresses, warnOfFile),
-      tlsSource(options, addresses, warnOfFile),
+      tokenSource(options, addresses, warnOf),
+      tlsSource(options, addresses, warnOf),
+      new ClusterCheck(options.clusterId, warnOf),
     );
     this.renewer = new Renewer(this.transport, this.ttlMs);
     /** @type {Set<AbortController>} What close() aborts. */

@@ -35,8 +35,10 @@ class Transport {
    * @param {import("./nodes").NodeList} nodes
    * @param {import("./credentials").TokenSource} tokens
    * @param {() => import("node:tls").SecureContext | undefined} secureContext
+   * @param {import("./cluster").ClusterCheck} cluster
    */
-  constructor(nodes, tokens, secureContext) {
+  constructor(nodes, tokens, secureContext, cluster) {
+    this.cluster = cluster;
     this.nodes = nodes;
     this.tokens = tokens;
     this.secureContext = secureContext;
@@ -70,9 +72,10 @@ class Transport {
         await this.awaitAddress(node, exchange.signal);
       }
       const token = this.tokens.current();
-      const { status, text } = await this.exchange(node, request, token, exchange.signal, progress);
+      const { status, clusterId, text } = await this.exchange(node, request, token, exchange.signal, progress);
       result = parseResponse(node, status, text);
-      if (result instanceof Failure && status === 401) {
+      result = this.cluster.check(node, clusterId, result instanceof Failure ? result : null) || result;
+      if (result instanceof Failure && result.status === 401) {
         result.hasStaleToken = this.tokens.isStale(token);
       }
     } catch (error) {
@@ -111,7 +114,7 @@ class Transport {
    * @param {string} token
    * @param {AbortSignal} signal
    * @param {{isConnected: boolean}} progress
-   * @returns {Promise<{status: number, text: string}>}
+   * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
   exchange({ address, ip }, request, token, signal, progress) {
     return new Promise((resolve, reject) => {
@@ -145,7 +148,8 @@ class Transport {
       });
       outgoing.on("error", reject);
       outgoing.on("response", (response) => {
-        readBody(response).then((text) => resolve({ status: response.statusCode || 0, text }), reject);
+        const clusterId = String(response.headers["lockd-cluster"] || "");
+        readBody(response).then((text) => resolve({ status: response.statusCode || 0, clusterId, text }), reject);
       });
       outgoing.end(request.body && JSON.stringify(request.body));
     });
@@ -164,6 +168,7 @@ class Transport {
       "Authorization": token ? `Bearer ${token}` : address.basicAuth,
       "Content-Type": request.body ? "application/json" : "",
       "Idempotency-Key": request.key || "",
+      "Lockd-Cluster": this.cluster.wanted,
     };
     return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== ""));
   }
