@@ -28,11 +28,11 @@ func TestMain(m *testing.M) {
 type stage struct{ open, secured *cluster }
 
 func (st stage) play(t proc.T, sc scenario, commandLine []string, flaw fault) {
-	c := st.open
+	c, stranger := st.open, st.secured
 	if sc.isSecured {
-		c = st.secured
+		c, stranger = stranger, c
 	}
-	sc.run(newScene(t, c, commandLine, flaw))
+	sc.run(newScene(t, c, stranger, commandLine, flaw))
 }
 
 // Every client passes every scenario, and wrong clients do not.

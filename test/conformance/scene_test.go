@@ -36,9 +36,11 @@ type scene struct {
 	t           proc.T
 	ctx         context.Context
 	cluster     *cluster
+	stranger    *cluster // another one, which the client must not use
 	commandLine []string
 	proxy       *proxy
 	log         *log.Logger // shown after a failure
+	transcript  *syncBuffer // the log, and the standard error of the client
 
 	namespace   string
 	lock, other string // two locks in the namespace
@@ -48,12 +50,13 @@ const clientOwner = "client under test"
 
 var sceneCount atomic.Int64
 
-func newScene(t proc.T, c *cluster, commandLine []string, flaw fault) *scene {
+func newScene(t proc.T, c, stranger *cluster, commandLine []string, flaw fault) *scene {
 	ctx, cancel := context.WithCancel(context.Background())
 	namespace, transcript := fmt.Sprint("scene", sceneCount.Add(1)), new(syncBuffer)
 	s := &scene{
 		t: t, ctx: ctx, cluster: c, commandLine: commandLine, log: log.New(transcript, "", log.Lmicroseconds),
 		namespace: namespace, lock: namespace + "/lock", other: namespace + "/other",
+		stranger: stranger, transcript: transcript,
 	}
 	s.proxy = startProxy(c.urls, flaw, s.log)
 	t.Cleanup(func() {

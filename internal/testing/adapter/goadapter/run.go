@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -60,7 +61,7 @@ func (b *runBackend) acquire(ctx context.Context, command adapter.Command, ops <
 	cmd := exec.CommandContext(ctx, b.binary, b.arguments(command)...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	var stderr strings.Builder
-	cmd.Stderr = &stderr
+	cmd.Stderr = io.MultiWriter(&stderr, os.Stderr)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return failure(err)
