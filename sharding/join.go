@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -118,6 +119,7 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 	}
 	var last error
 	for {
+		restPorts := 0
 		for _, addr := range cfg.Join.Addrs {
 			attempt, cancel := context.WithTimeout(ctx, attemptLimit)
 			answer, err := transport.SendJoinRequest(attempt, cfg.Dialer, certificates, addr, payload)
@@ -128,6 +130,14 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 				return nil, misconfig.Errorf("join: the node at %s refuses: %s", addr, refused.Reason)
 			case err == nil:
 				return answer, nil
+			case isFromRESTPort(err):
+				last = misconfig.Errorf("join: %s is an HTTP port, such as a node's --listen: --join needs the node's "+
+					"peer address, which is its --peer-listen or --advertise-peer", addr)
+				if restPorts++; restPorts == len(cfg.Join.Addrs) {
+					return nil, last
+				}
+				cfg.Logger.Warn().Err(last).Msg("cannot join through this address")
+				continue
 			}
 			last = err
 			cfg.Logger.Warn().Err(err).Str("addr", addr).Msg(notYet)
@@ -137,6 +147,13 @@ func joinCluster(ctx context.Context, cfg *Config) (answer []byte, err error) {
 		}
 		attemptLimit = min(2*attemptLimit, totalLimit/4)
 	}
+}
+
+// isFromRESTPort reports whether a join request has met a server of HTTP/1, without or with TLS. gRPC passes on only
+// the text of a connection's error.
+func isFromRESTPort(err error) bool {
+	return strings.Contains(err.Error(), "looked like an HTTP/1.1 header") ||
+		strings.Contains(err.Error(), "tls: no application protocol")
 }
 
 // certificatesToJoin returns the certificates for the request to join, or nil if it is sent

@@ -64,6 +64,14 @@ type clientServer struct {
 	listener *limitedListener
 }
 
+// trackConnState passes the state of a connection to the listener, which looks through only one wrapper.
+func (s clientServer) trackConnState(conn net.Conn, state http.ConnState) {
+	if encrypted, ok := conn.(*tls.Conn); ok {
+		conn = encrypted.NetConn()
+	}
+	s.listener.trackConnState(conn, state)
+}
+
 // clientServers are the servers of the REST API and, if it is configured, of Consul's API.
 type clientServers []clientServer
 
@@ -114,7 +122,7 @@ func newClientServers(
 		logger.Info().Stringer("address", l[1].Addr()).Str("namespace", c.ConsulNamespace).Msg("serving clients of Consul")
 	}
 	for _, s := range servers {
-		s.ConnState = s.listener.trackConnState
+		s.ConnState = s.trackConnState
 	}
 	return servers, rest
 }
@@ -134,8 +142,12 @@ func (servers clientServers) observeConns(hook func(net.Conn, http.ConnState)) {
 // must not offer HTTP/2, as http.Server.ServeTLS does.
 func (servers clientServers) startAll(secure func(net.Listener) net.Listener, fatal func(error)) {
 	for _, s := range servers {
+		l := secure(s.listener)
+		if _, acceptsPlain := l.(optionalTLSListener); !acceptsPlain {
+			l = secure(tlsOnlyListener{s.listener})
+		}
 		go func() {
-			if err := s.Serve(secure(s.listener)); !errors.Is(err, http.ErrServerClosed) {
+			if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 				fatal(fmt.Errorf("serve clients at %s: %w", s.listener.Addr(), err))
 			}
 		}()

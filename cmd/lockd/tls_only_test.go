@@ -1,0 +1,43 @@
+package main
+
+import (
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+)
+
+func TestWrongPortsNameTheirCure(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "data")
+	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", dir, "--secure").url, "https://")
+	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).url, "http://")
+
+	for _, method := range []string{"GET", "POST", "PATCH", "DELETE"} {
+		r := client.Request{Method: method, Path: "/v1/leases", Body: strings.Repeat("x", 100_000)}
+		_, err := client.New(secured).SendTo(t.Context(), secured, r)
+		if err == nil || !strings.Contains(err.Error(), "https://") || !strings.Contains(err.Error(), "LOCKD_CACERT") {
+			t.Errorf("plain %s: %v", method, err)
+		}
+	}
+
+	status, command, stderr := lockd(t, "access", "invite", "n2", "--data-dir", dir)
+	if status != cli.ExitOK {
+		t.Fatal(stderr)
+	}
+	words := strings.Fields(command)
+	for _, join := range [][]string{
+		{open}, {secured}, {open + "," + secured}, {secured, "--secure", "--invitation", words[len(words)-1]},
+	} {
+		status, _, stderr := lockd(t, append([]string{
+			"serve", "--name", "n2", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0",
+			"--join",
+		}, join...)...)
+		if status == cli.ExitOK || !strings.Contains(stderr, "--join needs the node's peer address") {
+			t.Errorf("--join %s: status %d: %s", join, status, stderr)
+		}
+	}
+}
