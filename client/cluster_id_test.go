@@ -13,7 +13,7 @@ import (
 const ourID, theirID = "OURS234567OURS234567OURS", "THEIRS234567THEIRS234567"
 
 func TestMalformedClusterID(t *testing.T) {
-	for _, id := range []string{"prod", ourID + ",", ourID[:9] + "\n" + ourID[10:], ourID[:22] + "ſ", ourID[:23] + "0"} {
+	for _, id := range []string{"x", ourID + ",", ourID[:9] + "\n" + ourID[10:], ourID[:22] + "ſ", ourID[:23] + "0"} {
 		c := New("a")
 		c.ClusterID = id
 		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "LOCKD_CLUSTER_ID") {

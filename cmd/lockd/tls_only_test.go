@@ -33,8 +33,8 @@ func TestWrongPortsNameTheirCure(t *testing.T) {
 		{open}, {secured}, {open + "," + secured}, {secured, "--secure", "--invitation", words[len(words)-1]},
 	} {
 		status, _, stderr := lockd(t, append([]string{
-			"serve", "--name", "n2", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0",
-			"--join",
+			"serve", "--name", "n2", "--data-dir", t.TempDir(), "--listen", "127.0.0.1:0",
+			"--peer-listen", "127.0.0.1:0", "--join",
 		}, join...)...)
 		if status == cli.ExitOK || !strings.Contains(stderr, "--join needs the node's peer address") {
 			t.Errorf("--join %s: status %d: %s", join, status, stderr)
