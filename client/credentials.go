@@ -159,10 +159,17 @@ func (c *Client) readTokenFile() (string, error) {
 	return "", fmt.Errorf("the access token (LOCKD_TOKEN_FILE): %w", err)
 }
 
-// Authorize adds the access token to a request, if the Client has one. Do and SendTo do
+// Authorize adds the access token and ClusterID to a request, if the Client has them. Do and SendTo do
 // that themselves. The error says that the token would cross the network in plain text, that
-// it is malformed, or that its file cannot be read.
+// either is malformed, or that the token's file cannot be read.
 func (c *Client) Authorize(r *http.Request) error {
+	cluster, err := c.wantedCluster()
+	if err != nil {
+		return err
+	}
+	if cluster != "" {
+		r.Header.Set(clusterHeader, cluster)
+	}
 	token, err := c.accessToken()
 	if err != nil || token == "" {
 		return err

@@ -143,13 +143,7 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 		req.Header.Set("Idempotency-Key", r.IdempotencyKey)
 	}
 	cluster, err := c.wantedCluster()
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
-	}
-	if cluster != "" {
-		req.Header.Set(clusterHeader, cluster)
-	}
-	if err := c.Authorize(req); err != nil {
+	if err := cmp.Or(err, c.Authorize(req)); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
 	httpClient, err := c.httpClient(ip)

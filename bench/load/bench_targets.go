@@ -12,7 +12,7 @@ type benchTarget struct{ name, addr string }
 
 // singleClientTargets returns the node that leads the group of the namespace, and another
 // node if addrs has one.
-func singleClientTargets(ctx context.Context, credentials client.Credentials, addrs []string, namespace string) ([]benchTarget, error) {
+func singleClientTargets(ctx context.Context, credentials clusterCredentials, addrs []string, namespace string) ([]benchTarget, error) {
 	var ring struct{ Leader string }
 	if err := getJSON(ctx, credentials, addrs[0], "/v1/cluster/ring?namespace="+namespace, &ring); err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ const maxCandidates = 100
 
 // findRemoteNamespace returns a namespace in another group than the given one. It returns
 // the same namespace for every client.
-func findRemoteNamespace(ctx context.Context, credentials client.Credentials, addr, namespace string) (string, error) {
+func findRemoteNamespace(ctx context.Context, credentials clusterCredentials, addr, namespace string) (string, error) {
 	home, err := groupOfNamespace(ctx, credentials, addr, namespace)
 	if err != nil {
 		return "", err
@@ -56,13 +56,13 @@ func findRemoteNamespace(ctx context.Context, credentials client.Credentials, ad
 	return "", fmt.Errorf("all of %d namespaces are in group %d: the workload needs a cluster with two data groups", 1+maxCandidates, home)
 }
 
-func groupOfNamespace(ctx context.Context, credentials client.Credentials, addr, namespace string) (int, error) {
+func groupOfNamespace(ctx context.Context, credentials clusterCredentials, addr, namespace string) (int, error) {
 	var ring struct{ Group int }
 	err := getJSON(ctx, credentials, addr, "/v1/cluster/ring?namespace="+namespace, &ring)
 	return ring.Group, err
 }
 
-func getJSON(ctx context.Context, credentials client.Credentials, addr, path string, into any) error {
+func getJSON(ctx context.Context, credentials clusterCredentials, addr, path string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	c := newRESTClient(credentials, addr)

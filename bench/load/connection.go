@@ -12,15 +12,13 @@ import (
 	"net/http"
 	"strings"
 	"time"
-
-	"lockd/client"
 )
 
 // connection sends the requests of one client, one at a time and on the goroutine of that client.
 // It connects again after an error, or for another node. An http.Client would need as much CPU time
 // for a request as a node needs to read and answer it.
 type connection struct {
-	credentials client.Credentials
+	credentials clusterCredentials
 
 	conn         net.Conn // nil while not connected
 	addr         string
@@ -95,8 +93,8 @@ func (c *connection) connect(ctx context.Context, addr string) error {
 	c.conn, c.addr, c.reader = conn, addr, bufio.NewReader(conn)
 	c.pathPrefix = u.EscapedPath()
 	c.commonHeader = "Host: " + u.Host + "\r\nContent-Type: application/json\r\n"
-	if token := example.Header.Get("Authorization"); token != "" {
-		c.commonHeader += "Authorization: " + token + "\r\n"
+	for name := range example.Header {
+		c.commonHeader += name + ": " + example.Header.Get(name) + "\r\n"
 	}
 	c.stopWatching = context.AfterFunc(ctx, func() { conn.Close() }) // ends a blocked read or write
 	return nil

@@ -17,7 +17,7 @@ const (
 
 // newGoClient returns the client that all goroutines of a run share, as those of a program do.
 func newGoClient(c Config) *client.Client {
-	shared := newRESTClient(c.Credentials, c.Addrs...)
+	shared := newRESTClient(c.credentials(), c.Addrs...)
 	shared.Owner = "lockd bench"
 	// A single client measures one node after the other, so it must stay there.
 	shared.IgnoreLeaderHints = c.IgnoreLeaderHints || c.ClientCount == 1

@@ -34,6 +34,8 @@ type Config struct {
 	Addrs []string
 	// Credentials are for https:// addresses and for nodes with access control.
 	Credentials client.Credentials
+	// ClusterID, if set, is the only cluster that gets the load.
+	ClusterID string
 	// IgnoreLeaderHints keeps each client at its node. By default it moves to the leader that a node
 	// names; a minimal client only if that is one of Addrs.
 	IgnoreLeaderHints bool
@@ -113,7 +115,7 @@ func Run(ctx context.Context, c Config) ([]*Report, error) {
 		return []*Report{report}, err
 	}
 	var reports []*Report
-	targets, err := singleClientTargets(ctx, c.Credentials, c.Addrs, clientNamespace(id, 0))
+	targets, err := singleClientTargets(ctx, c.credentials(), c.Addrs, clientNamespace(id, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +152,7 @@ const leaseMargin = time.Minute
 
 type benchRun struct {
 	runID          string
-	credentials    client.Credentials
+	credentials    clusterCredentials
 	ignoreHints    bool
 	goClient       *client.Client // nil if the clients are minimal
 	namespaceCount int
@@ -163,7 +165,7 @@ type benchRun struct {
 }
 
 func measureRun(ctx context.Context, c Config, id, target string) (*Report, error) {
-	r := &benchRun{runID: id, credentials: c.Credentials, workloadKind: workloads[c.Workload], leaseTTL: c.Warmup + c.Duration + leaseMargin}
+	r := &benchRun{runID: id, credentials: c.credentials(), workloadKind: workloads[c.Workload], leaseTTL: c.Warmup + c.Duration + leaseMargin}
 	r.ignoreHints, r.namespaceCount = c.IgnoreLeaderHints, c.NamespaceCount
 	if !c.MinimalClient && !r.workloadKind.needsOwnLeases {
 		r.goClient = newGoClient(c)
@@ -198,9 +200,19 @@ func (r *benchRun) measure(ctx context.Context, c Config, target string) (*Repor
 	return newReport(c, target, r, before, after), nil
 }
 
-func newRESTClient(credentials client.Credentials, addrs ...string) *client.Client {
+// clusterCredentials are credentials with the cluster that they are for, "" for any.
+type clusterCredentials struct {
+	client.Credentials
+	clusterID string
+}
+
+func (c Config) credentials() clusterCredentials {
+	return clusterCredentials{c.Credentials, c.ClusterID}
+}
+
+func newRESTClient(credentials clusterCredentials, addrs ...string) *client.Client {
 	c := client.New(addrs...)
-	c.Credentials = credentials
+	c.Credentials, c.ClusterID = credentials.Credentials, credentials.clusterID
 	return c
 }
 

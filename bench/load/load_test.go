@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"lockd/client"
 	"lockd/internal/testing/noop"
 	"lockd/internal/testing/proc"
 )
@@ -189,7 +188,7 @@ func node(name, leader string) http.Handler {
 
 func TestSingleClientWorksOnTheLeaderAndOnAnother(t *testing.T) {
 	addrs := []string{addrOf(t, node("n1", "n2")), addrOf(t, node("n2", "n2")), addrOf(t, node("n3", "n2"))}
-	targets, err := singleClientTargets(context.Background(), client.Credentials{}, addrs, "jobs")
+	targets, err := singleClientTargets(context.Background(), clusterCredentials{}, addrs, "jobs")
 	if err != nil {
 		t.Fatal(err)
 	}

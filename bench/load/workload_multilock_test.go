@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"lockd/api"
-	"lockd/client"
 	"lockd/internal/testing/noop"
 )
 
@@ -28,7 +27,7 @@ type asked struct {
 // groupAt returns the group of a namespace.
 func groupAt(t *testing.T, addr, namespace string) int {
 	t.Helper()
-	group, err := groupOfNamespace(context.Background(), client.Credentials{}, addr, namespace)
+	group, err := groupOfNamespace(context.Background(), clusterCredentials{}, addr, namespace)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -115,6 +115,7 @@ func (n *Node) Addr() string { return n.addr }
 func (n *Node) Client() *client.Client {
 	c := client.New(n.addr)
 	c.TTL = ClientTTL
+	c.ClusterID = ""                      // LOCKD_CLUSTER_ID names a real cluster
 	n.t.Cleanup(func() { _ = c.Close() }) // locks that the test has left end with the node
 	return c
 }

@@ -38,6 +38,7 @@ func checkHealth(ctx context.Context, c Config, stdout, _ io.Writer) error {
 	// request has no secret, and the answer is ready or not.
 	node.HTTPClient = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	node.Credentials = client.Credentials{}
+	node.ClusterID = "" // a stale LOCKD_CLUSTER_ID must not get a restored node restarted
 	resp, err := node.SendTo(ctx, addr, client.Request{Path: "/readyz"})
 	if err != nil {
 		return fmt.Errorf("%s: %w", addr, err)

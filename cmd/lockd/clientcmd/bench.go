@@ -43,6 +43,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		c.WarnUnused("--minimal-client selects the client", "client")
 		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
+		b.ClusterID = c.nodes.clusterID
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}

@@ -101,6 +101,7 @@ func (c *call) addNodes(urls ...string) {
 	next := client.New(c.nodes.addrs...)
 	next.Credentials, next.ObserveTokenExpiry = c.client.Credentials, c.client.ObserveTokenExpiry
 	next.IgnoreLeaderHints = c.client.IgnoreLeaderHints
+	next.ClusterID, next.ObserveWarning = c.client.ClusterID, c.client.ObserveWarning
 	c.client = next
 }
 

@@ -26,6 +26,7 @@ type nodeOptions struct {
 	addrs             []string // lists as the user gave them, until newClient has parsed them
 	addrErr           error
 	credentials       client.Credentials
+	clusterID         string
 	ignoreLeaderHints bool
 	flags             *pflag.FlagSet // nil without a command line
 }
@@ -33,9 +34,10 @@ type nodeOptions struct {
 const defaultAddr = "127.0.0.1:8080"
 
 // nodeFlags are the names of the flags in nodeOptions.
-var nodeFlags = []string{"addr", "cacert", "client-cert", "client-key", "token-file", "ignore-leader-hints"}
+var nodeFlags = []string{
+	"addr", "cluster-id", "cacert", "client-cert", "client-key", "token-file", "ignore-leader-hints",
+}
 
-// clusterVariable is read by package client.
 const clusterVariable = "LOCKD_CLUSTER_ID"
 
 // lockVariables are set for the command of lockd run, and by scripts that use lockd acquire.
@@ -46,7 +48,7 @@ var lockVariables = []string{
 // IsVariable reports whether only the commands of this package use an environment variable, so
 // that it is no setting of a node.
 func IsVariable(name string) bool {
-	return name == clusterVariable || slices.Contains(lockVariables, name) ||
+	return slices.Contains(lockVariables, name) ||
 		slices.ContainsFunc(nodeFlags, func(flag string) bool { return cli.EnvVariable(flag) == name })
 }
 
@@ -58,6 +60,9 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
 		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
 	f.Lookup("addr").DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
+	f.StringVar(&o.clusterID, "cluster-id", os.Getenv(clusterVariable),
+		"skip the nodes of clusters with another `id` (LOCKD_CLUSTER_ID); lockd cluster status shows it")
+	f.Lookup("cluster-id").DefValue = "" // the variable may have a misplaced secret
 	f.StringVar(&o.credentials.CACertFile, "cacert", standard.CACertFile,
 		"CA `file` for verifying the nodes' certificates (LOCKD_CACERT); default: the system's CAs")
 	f.StringVar(&o.credentials.ClientCertFile, "client-cert", standard.ClientCertFile,
@@ -79,6 +84,7 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 	}
 	c := client.New(o.addrs...)
 	c.Credentials, c.IgnoreLeaderHints = o.credentials, o.ignoreLeaderHints
+	c.ClusterID = o.clusterID
 	if o.flags == nil {
 		c.ClusterID = "" // like LOCKD_ADDR, it does not apply to an admin socket
 	}
@@ -195,6 +201,9 @@ func (o *nodeOptions) environment() []string {
 	// Only if needed: the program may be a node of an older release, which refuses unknown variables.
 	if name := "LOCKD_IGNORE_LEADER_HINTS"; o.ignoreLeaderHints || os.Getenv(name) != "" {
 		variables = append(variables, name+"="+strconv.FormatBool(o.ignoreLeaderHints))
+	}
+	if o.clusterID != "" || os.Getenv(clusterVariable) != "" {
+		variables = append(variables, clusterVariable+"="+o.clusterID)
 	}
 	return variables
 }
