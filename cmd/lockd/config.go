@@ -288,6 +288,9 @@ func (c Config) Validate() error {
 	}
 	c.checkCluster(report)
 	c.checkJoin(report)
+	if c.confirmedCluster != "" && !clusterIDPattern.MatchString(c.confirmedCluster) {
+		report("confirm-new-cluster", "%q is not a cluster's id; copy it from this node's log", c.confirmedCluster)
+	}
 	if c.Cluster.GroupCount < 1 || c.Cluster.GroupCount > api.MaxGroups {
 		report("groups", "%d is not from 1 to %d", c.Cluster.GroupCount, api.MaxGroups)
 	}

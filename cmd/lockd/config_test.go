@@ -96,7 +96,7 @@ func TestFlagWinsOverEnvironmentOverFileOverDefault(t *testing.T) {
 func TestEverySourceSetsEveryValue(t *testing.T) {
 	values := map[string]string{
 		"name": "n2", "data-dir": "/d", "listen": "0.0.0.0:1", "peer-listen": "0.0.0.0:2", "consul-listen": "0.0.0.0:3", "consul-namespace": "old",
-		"consul-datacenter": "west", "confirm-new-cluster": "ID",
+		"consul-datacenter": "west", "confirm-new-cluster": strings.Repeat("A", 24),
 		"advertise-listen": "h:3", "advertise-peer": "h:4", "cluster": "n1=a:1,n2=b:2", "join": "a:1,b:2",
 		"groups": "7", "replicas": "5", "replace-after": "3m",
 		"heartbeat": "20ms", "election": "2s", "snapshot-after": "3MiB", "max-node-bytes": "9MiB", "disk-timeout": "4m",
@@ -126,7 +126,7 @@ func TestEverySourceSetsEveryValue(t *testing.T) {
 		MetricsNamespaces: []string{"jobs", "deploy"},
 		LogLevel:          "debug",
 		LogFormat:         "json",
-		confirmedCluster:  "ID",
+		confirmedCluster:  strings.Repeat("A", 24),
 		isPeerListenSet:   true,
 	}
 	joining := want
@@ -255,6 +255,7 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		MetricsNamespaces: []string{"a/b"},
 		LogLevel:          "loud",
 		LogFormat:         "xml",
+		confirmedCluster:  "yes",
 	}
 	err := c.Validate()
 	if err == nil {

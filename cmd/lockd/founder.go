@@ -2,11 +2,14 @@ package main
 
 import (
 	"cmp"
+	"regexp"
 	"time"
 
 	"lockd/consensus/storage"
 	"lockd/internal/founding"
 )
+
+var clusterIDPattern = regexp.MustCompile(`^[A-Za-z2-7]{24}$`)
 
 // prepareFounder records that this node founds a cluster alone, if it does, and applies --confirm-new-cluster (R34).
 func (c Config) prepareFounder(store storage.Store) error {

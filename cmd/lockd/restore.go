@@ -68,7 +68,10 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true
 	}
+	cli.RecordUses(f, fromFlag, configFlag)
 	return func(ctx context.Context, line *cli.Call) error {
+		line.WarnRepeated(fromFlag)
+		line.WarnRepeated(configFlag)
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}
@@ -89,6 +92,9 @@ func (r *restoreOptions) setLastToken(text string) error {
 	token, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
 		return errors.New("must be a token: a whole number that is not negative")
+	}
+	if r.LastToken != nil {
+		token = max(token, *r.LastToken) // one flag for each client
 	}
 	r.LastToken = &token
 	return nil

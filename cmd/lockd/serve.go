@@ -44,7 +44,10 @@ func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer
 	return func(flags *pflag.FlagSet) cli.RunFunc {
 		c := defaultConfig()
 		c.bindFlags(flags)
+		cli.RecordUses(flags, "cluster", configFlag)
 		return func(ctx context.Context, line *cli.Call) error {
+			line.WarnRepeated("cluster")
+			line.WarnRepeated(configFlag)
 			if err := c.load(line.Flags, os.Environ()); err != nil {
 				return err
 			}

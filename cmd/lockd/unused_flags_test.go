@@ -79,3 +79,21 @@ func TestUnusedSettingsOfANode(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeCommandsDropNoRepeatedFlagSilently(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, line := range []string{
+		"serve --cluster=n2=b:1 --cluster=n3=c:1", "serve --config=a --config=b",
+		"restore --from=a --from=b", "restore --config=a --config=b",
+	} {
+		if _, _, stderr := lockd(t, strings.Fields(line)...); !strings.Contains(stderr, "only the last one counts") {
+			t.Errorf("lockd %s: %s", line, stderr)
+		}
+	}
+	var r restoreOptions
+	for _, token := range []string{"9", "7"} {
+		if err := r.setLastToken(token); err != nil || *r.LastToken != 9 {
+			t.Errorf("after --last-token %s: %d, %v; want the highest", token, *r.LastToken, err)
+		}
+	}
+}

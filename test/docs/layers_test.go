@@ -20,7 +20,9 @@ var layers = [][]string{
 	{"sharding/routing"},
 	{"httpapi/guard", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/oidc", "metrics"},
-	{"consensus/storage", "consensus/transport"},
+	{"consensus/transport"},
+	{"internal/founding"},
+	{"consensus/storage"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
