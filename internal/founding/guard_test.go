@@ -116,7 +116,9 @@ func TestStopLastsUntilItsClusterIsConfirmed(t *testing.T) {
 		exit()
 		time.Sleep(time.Hour)
 		for _, other := range []string{"", "OLD"} {
-			must(t, Confirm(store, other))
+			if err := Confirm(store, other); (err != nil) != (other != "") {
+				t.Errorf("confirm %q: %v", other, err)
+			}
 			if g, _ := start(t, store, 0, true); !strings.HasSuffix(g.Refusal(), "--confirm-new-cluster NEW") {
 				t.Errorf("after confirming %q: %q", other, g.Refusal())
 			}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"lockd/consensus/storage"
+	"lockd/internal/misconfig"
 )
 
 const recordKey = "founding"
@@ -32,8 +33,8 @@ type Call struct {
 	CallerAddr                string // the caller's peer address
 }
 
-// Error returns the text that the caller receives.
-func (*Call) Error() string { return "a node of another cluster has this address now" }
+// Error returns the text that both nodes log.
+func (*Call) Error() string { return "the caller and the node at this address belong to different clusters" }
 
 func loadRecord(store storage.Store) (r record, err error) {
 	if _, err := storage.LoadRecord(store, recordKey, &r); err != nil {
@@ -56,8 +57,11 @@ func Begin(store storage.Store, listenFor time.Duration) error {
 // setting that is left in a configuration cannot confirm a later mistake.
 func Confirm(store storage.Store, cluster string) error {
 	r, err := loadRecord(store)
-	if err != nil || r.StoppedBy == nil || !strings.EqualFold(r.StoppedBy.Cluster, cluster) {
+	if err != nil || r.StoppedBy == nil || cluster == "" {
 		return err
+	}
+	if !strings.EqualFold(r.StoppedBy.Cluster, cluster) {
+		return misconfig.Errorf("confirm-new-cluster: %s is not this node's cluster; %s", cluster, r.StoppedBy.advice())
 	}
 	return storage.SaveRecord(store, recordKey, record{})
 }
@@ -66,9 +70,9 @@ func Confirm(store storage.Store, cluster string) error {
 // are quoted and shortened.
 func (c *Call) advice() string {
 	return fmt.Sprintf("this node serves no requests: it created a new cluster from an empty data directory, "+
-		"but node %.63[3]q of cluster %.63[4]q still calls it as member %[1]s, and both clusters could grant one lock. "+
+		"but node %.63[3]q of cluster %.63[4]q has called it as member %[1]s, and both clusters could grant one lock. "+
 		"If its data directory is elsewhere, restart it with that --data-dir. "+
-		"If the data is lost, run \"lockd cluster remove %[1]s\" at the other nodes, "+
+		"If the data is lost, run \"lockd cluster remove %[1]s --force\" while all other nodes are up, "+
 		"and start this one with a new, empty --data-dir and --join %.260[5]q. "+
 		"If you want a new cluster, shut the old nodes down and restart this one with --confirm-new-cluster %[2]s",
 		c.Name, c.Cluster, c.CallerName, c.CallerCluster, c.CallerAddr)

@@ -84,7 +84,7 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	case isClosed:
 		return errors.New("the lock has no such holder, and is closed by a lock-delay; --now ends that")
 	}
-	return errors.New("the lock has no such holder; \"lockd status\" shows the present ones")
+	return errors.New("the lock has no such holder; \"lockd status NAME\" shows its holders")
 }
 
 // openLock ends all lock-delays, which only a forced release without a token does. The same request evicts the
