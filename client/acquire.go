@@ -245,7 +245,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	if a.refusal == nil && len(a.openNodes) == 0 && a.nodeErrs.all(a.client.nodes.all(), isClientCertificateRefused) {
 		return nil, a.giveUp(a.nodeErrs.explain(err)) // as final as a 401; an unlimited wait would hang silently
 	}
-	if len(a.openNodes) == 0 && a.nodeErrs.all(a.client.nodes.all(), isForeign) {
+	if len(a.openNodes) == 0 && a.client.areAllForeign(a.nodeErrs) {
 		return nil, a.giveUp(newWrongClusterError(a.nodeErrs.explain(err)))
 	}
 	if a.refusal != nil && a.plan.isOver(now) {

@@ -231,7 +231,7 @@ func (b *batcher) handleResponse(sent *batch, node string, response *batchRespon
 	}
 	sent.queue.flush()
 	sent.nodeErrs.add(failure)
-	if nodes := b.client.nodes.all(); sent.refusals >= len(nodes) || sent.nodeErrs.all(nodes, isForeign) {
+	if sent.refusals >= len(b.client.nodes.all()) || b.client.areAllForeign(sent.nodeErrs) {
 		sent.finish(true) // no node will reveal the results
 		return nil
 	}

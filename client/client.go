@@ -111,6 +111,7 @@ type Client struct {
 	probes     backgroundCalls // of leader hints
 
 	firstCluster        atomic.Pointer[clusterSighting]
+	foreignStreak       atomic.Int64 // responses since the last one of the wanted cluster
 	hasWarnedOfClusters atomic.Bool
 }
 

@@ -18,6 +18,9 @@ const (
 	clusterHeader     = "Lockd-Cluster"
 	clusterIDLength   = 24
 	clusterIDAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567abcdefghijklmnopqrstuvwxyz"
+	// maxForeignStreak is the number of foreign responses in a row after which a call may give up. Behind a load
+	// balancer, the next connection to the same address may reach the right cluster.
+	maxForeignStreak = 5
 )
 
 // wantedCluster returns ClusterID as nodes write it, or "". The error leaves out the value, which may be a misplaced
@@ -53,9 +56,10 @@ func isForeign(err error) bool {
 }
 
 // checkCluster returns a foreignError unless a response counts. failure is the response's error, or nil.
-func checkCluster(wanted string, resp *http.Response, failure error) error {
+func (c *Client) checkCluster(wanted string, resp *http.Response, failure error) error {
 	actual := resp.Header.Get(clusterHeader)
 	if wanted == "" || actual == wanted {
+		c.foreignStreak.Store(0)
 		return nil
 	}
 	// Proxies and nodes that are starting know no id. Their errors say nothing about a lock.
@@ -63,7 +67,13 @@ func checkCluster(wanted string, resp *http.Response, failure error) error {
 	if actual == "" && isInconclusive {
 		return nil
 	}
+	c.foreignStreak.Add(1)
 	return foreignError{wanted: wanted, actual: actual, isRefusal: codeOf(failure) == api.WrongCluster}
+}
+
+// areAllForeign reports whether no address leads to the wanted cluster, so that retries are useless.
+func (c *Client) areAllForeign(failures nodeFailures) bool {
+	return c.foreignStreak.Load() >= maxForeignStreak && failures.all(c.nodes.all(), isForeign)
 }
 
 // newWrongClusterError returns the final error of a call that has found all nodes to be foreign.

@@ -75,7 +75,7 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 		nodes := len(known)
 		failures = append(failures[max(len(failures)-nodes+1, 0):], err)
 		nodeErrs.add(err)
-		if nodeErrs.all(c.nodes.all(), isForeign) {
+		if c.areAllForeign(nodeErrs) {
 			if mayBeDone || hadStaleToken {
 				return newNoAnswerError(failures, true)
 			}
@@ -169,7 +169,7 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if resp == nil {
 		return nil, failure
 	}
-	if err := checkCluster(cluster, resp, failure); err != nil {
+	if err := c.checkCluster(cluster, resp, failure); err != nil {
 		resp.Body.Close()
 		return resp, err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/internal/founding"
 	"lockd/internal/source"
 	"lockd/lease"
 )
@@ -149,6 +150,10 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 		forbidden   *guard.ForbiddenError
 		ofCaller    *guard.QuotaError
 	)
+	if matchesType[*wrongClusterError](err) || matchesType[founding.StoppedError](err) {
+		// Behind a TCP balancer, every retry on this connection would return here, until the client's lease expires.
+		h.Set("Connection", "close")
+	}
 	switch a := &x.response; {
 	case errors.As(err, &held):
 		a.writeBlockingLocks(held.BlockingLocks, matchesType[*multilockError](err))

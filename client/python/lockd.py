@@ -57,6 +57,7 @@ __version__ = "0.3.0.dev0"
 # Times are in seconds.
 _CONNECT_TIMEOUT = 2
 _CALL_TIMEOUT = 3  # how much longer than its wait a request may take
+_MAX_FOREIGN_STREAK = 5  # behind a load balancer, the next connection to an address may reach the right cluster
 _MAX_REQUEST_WAIT = 50  # many proxies end a request after a minute
 _REPEAT_INTERVAL = 24  # less than half of that, so that two requests wait at any time
 _ALONE_INTERVAL = 3  # the same while only one request waits, whose node may hang
@@ -592,6 +593,8 @@ class Client:
 
     def _are_all_foreign(self, failures: "dict[_Node, LockdError]") -> bool:
         """Report whether no address leads to the expected cluster, so that retries are useless."""
+        if self._cluster.foreign_streak < _MAX_FOREIGN_STREAK:
+            return False
         return set(self._nodes) <= {node for error in failures.values() for node in error._foreign_nodes}
 
 
@@ -917,6 +920,7 @@ class _ClusterCheck:
         if value and not re.fullmatch(r"[A-Za-z2-7]{24}", value):
             raise LockdError('%s is malformed: copy the id from "lockd cluster status"' % self.source, status=400)
         self.expected = value.upper()
+        self.foreign_streak = 0  # responses since the last one of the expected cluster
         self.sightings = {}  # "first" and "second": an id with its node. setdefault needs no mutex.
 
     def check(self, node: _Node, status: int, actual: str) -> "LockdError | None":
@@ -925,9 +929,12 @@ class _ClusterCheck:
             if actual:
                 self.warn_of_second(node, actual)
             return None
+        if actual == self.expected:
+            self.foreign_streak = 0
         # The errors of a proxy, or of a node that is starting, have no id.
         if actual == self.expected or not actual and status >= 300 and status != 421:
             return None
+        self.foreign_streak += 1
         found = "the node belongs to cluster " + actual if actual else "the response has no header Lockd-Cluster"
         code = "wrong_cluster" if actual or status == 421 else "outcome_unknown"
         error = LockdError("%s is %s, but %s" % (self.source, self.expected, found), {"code": code}, status)
@@ -1468,7 +1475,7 @@ def _block_owner(frame: Any) -> object:
         if frame.f_globals is vars(contextlib):
             stack = frame.f_locals.get("self")
             if isinstance(stack, (contextlib.ExitStack, contextlib.AsyncExitStack)):
-                return stack
+                return getattr(stack, "_exit_callbacks", stack)  # pop_all() moves these to another stack
         if frame.f_code.co_name not in ("__enter__", "__exit__") or not frame.f_back:
             return frame
         frame = frame.f_back

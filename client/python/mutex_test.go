@@ -102,7 +102,12 @@ def plain(manager):
 def stacked(manager):
     with contextlib.ExitStack() as stack:
         yield stack.enter_context(manager)
-for block, manager in (plain, m), (stacked, m), (plain, Wrapper()), (stacked, Wrapper()):
+def moved(manager):
+    with contextlib.ExitStack() as stack:
+        lock, rest = stack.enter_context(manager), stack.pop_all()
+    with rest:
+        yield lock
+for block, manager in (plain, m), (stacked, m), (moved, m), (plain, Wrapper()), (stacked, Wrapper()):
     first, second, locks = block(manager), block(manager), []
     start(lambda: locks.append(next(first))).join()
     locks.append(next(second))

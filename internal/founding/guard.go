@@ -21,6 +21,11 @@ var errListening = &api.UnavailableError{
 	RetryAfter: time.Second, Reason: "this node has created a cluster, and listens for members of an earlier one",
 }
 
+// StoppedError is the refusal of a node that has stopped. Only another node can serve the request.
+type StoppedError struct{ error }
+
+func (e StoppedError) Unwrap() error { return e.error }
+
 // Guard decides whether a node may serve requests. The zero value admits all. Its methods may be called from any
 // goroutine.
 type Guard struct {
@@ -74,10 +79,14 @@ func (g *Guard) Admit(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-	if refusal := g.refusal.Load(); refusal != nil {
+	switch refusal := g.refusal.Load(); refusal {
+	case nil:
+		return nil
+	case errListening:
 		return refusal
+	default:
+		return StoppedError{refusal}
 	}
-	return nil
 }
 
 // NoteCall passes a call to Watch without blocking. Callers retry, so one that is dropped comes again.

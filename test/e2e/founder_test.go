@@ -3,6 +3,8 @@
 package e2e
 
 import (
+	"maps"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -40,6 +42,7 @@ func TestR34FounderWithAnEmptyDirectory(t *testing.T) {
 		})
 		proc.PostJSON(founder.URL, acquirePath("jobs", "two"), m{}).RequireStatus(t, 503)
 		proc.GetJSON(founder.URL, lockPath("jobs", "two")).RequireStatus(t, 503)
+		requireClosedConnection(t, founder.URL+lockPath("jobs", "two"), nil)
 		proc.GetJSON(founder.URL, "/readyz").RequireStatus(t, 503)
 		founder.Kill()
 		founder.Start()
@@ -50,4 +53,23 @@ func TestR34FounderWithAnEmptyDirectory(t *testing.T) {
 	founder.Start()
 	founder.AwaitReady(proc.Patience)
 	proc.PostJSON(founder.URL, keepalive, nil).RequireStatus(t, 200)
+	requireClosedConnection(t, founder.URL+lockPath("jobs", "two"), http.Header{"Lockd-Cluster": {"another"}})
+}
+
+// requireClosedConnection checks that a retry of a request would let a load balancer choose another node.
+func requireClosedConnection(t *testing.T, url string, header http.Header) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	maps.Copy(request.Header, header)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if !response.Close {
+		t.Errorf("the connection stays open after %s", response.Status)
+	}
 }

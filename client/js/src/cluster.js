@@ -9,6 +9,9 @@ const { clean, optionOrVariable } = require("./settings");
 
 /** @typedef {import("./nodes").Node} Node */
 
+// Behind a load balancer, the next connection to an address may reach the right cluster.
+const MAX_FOREIGN_STREAK = 5;
+
 /** Checks which cluster each response is from. */
 class ClusterCheck {
   /**
@@ -22,6 +25,8 @@ class ClusterCheck {
     /** @type {{id: string, where: string} | null} */
     this.first = null;
     this.hasWarned = false;
+    /** Responses since the last one of the wanted cluster. */
+    this.foreignStreak = 0;
   }
 
   /**
@@ -36,6 +41,9 @@ class ClusterCheck {
       this.warnOfSecondCluster(node, id);
       return null;
     }
+    if (id === this.wanted) {
+      this.foreignStreak = 0;
+    }
     // Proxies and nodes that are starting know no id. Their errors say nothing about a lock.
     const isInconclusive = failure !== null && (failure.code === "" || failure.status >= 500);
     if (id === this.wanted || (id === "" && isInconclusive)) {
@@ -46,7 +54,9 @@ class ClusterCheck {
       : `the node belongs to cluster ${JSON.stringify(id)}`;
     const isRefusal = failure !== null && failure.code === "wrong_cluster";
     const foreign = new Failure(node, 0, { detail: `LOCKD_CLUSTER_ID is ${this.wanted}, but ${why}` }, !isRefusal);
+    this.foreignStreak++;
     foreign.isForeign = true;
+    foreign.isLasting = this.foreignStreak >= MAX_FOREIGN_STREAK;
     return foreign;
   }
 

@@ -39,6 +39,8 @@ class Failure {
     this.hasStaleToken = false;
     /** Whether it replaces a response that is not known to be from the wanted cluster. */
     this.isForeign = false;
+    /** Whether so many responses in a row were foreign that retries are useless. */
+    this.isLasting = false;
   }
 
   /** Whether the same request may succeed later or at another node. */
@@ -114,7 +116,8 @@ class FailureLog {
    */
   wrongCluster(nodes) {
     const failures = nodes.map((node) => this.latest.get(node));
-    if (!failures.every((failure) => failure && failure.isForeign)) {
+    const isLasting = failures.some((failure) => failure && failure.isLasting);
+    if (!isLasting || !failures.every((failure) => failure && failure.isForeign)) {
       return null;
     }
     const advice = "check the addresses, or change the id if the cluster was restored";
