@@ -81,6 +81,7 @@ func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 			}
 			return newWrongClusterError(nodeErrs.explain(err))
 		}
+		isReached = isReached || isForeign(err) // a load balancer may choose another node next time
 		if !isReached && attempts >= nodes {
 			current := c.Nodes(ctx) // a name may have other addresses by now
 			if slices.Equal(current, known) || isResolvedAgain {

@@ -38,6 +38,7 @@ import (
 	"lockd/api"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/founding"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -243,6 +244,9 @@ func isTemporary(err error) bool {
 // replyError sends the response for an error as plain text, as Consul does. Errors may quote
 // the request, and a client that appends "?token=" to a URL can put its token into any part of it.
 func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
+	if errors.As(err, new(founding.StoppedError)) {
+		w.Header().Set("Connection", "close") // so that a TCP balancer sends the retry to another node
+	}
 	status := http.StatusInternalServerError
 	var refused *requestError
 	switch {

@@ -79,6 +79,23 @@ func otherCluster(s *scene) {
 	s.release(call, s.lock)
 }
 
+// Each address leads to another cluster once.
+func otherClusterBehindBalancer(s *scene) {
+	c := s.startClient(longTTL, clusterVariable+"="+s.idOf(s.cluster))
+	var misrouted atomic.Int64
+	toStranger := &proxy{nodes: s.stranger.urls, transport: s.proxy.transport}
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if misrouted.Add(1) > int64(len(s.proxy.addrs)) {
+			return forward(r)
+		}
+		r.node = 0
+		return toStranger.forward(r)
+	})
+	call := s.acquire(c, adapter.Forever, s.lock)
+	misrouted.Store(0)
+	s.release(call, s.lock)
+}
+
 func onlyOtherClusters(s *scene) {
 	wanted := s.idOf(s.stranger)
 	s.requireFailureWithID(wanted, wanted, s.idOf(s.cluster))

@@ -47,6 +47,7 @@ var scenarios = []scenario{
 	{name: "superseded-lost-response", run: supersededLostResponse},
 	{name: "superseding-late-grant", run: supersedingLateGrant},
 	{name: "other-cluster", run: otherCluster},
+	{name: "other-cluster-behind-balancer", run: otherClusterBehindBalancer},
 	{name: "only-other-clusters", run: onlyOtherClusters},
 	{name: "unnamed-cluster", run: unnamedCluster},
 	{name: "malformed-cluster-id", run: malformedClusterID},
