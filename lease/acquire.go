@@ -105,7 +105,7 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
-	if r := a.existingRequest; isRepeat && r != nil && r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0 && s.format >= SessionFormat {
+	if r := a.existingRequest; isRepeat && r != nil && r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0 && !s.followsOldRule(oldNoNumberedRequests) {
 		return s.joinRequest(&a) // also if a later transaction asks for a lock that the lease holds
 	}
 	if cmd.ForLockGroup {
@@ -217,7 +217,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		case p != nil && !p.matchesRequest(w):
 			return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
 				"the lease has %v in another mode, or with other permits or another limit; release it first", w.lock))
-		case p != nil && !p.isWaiting() && s.format < UpdateFormat && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
+		case p != nil && !p.isWaiting() && s.followsOldRule(oldFixedValues) && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
 			return refuseOwnerChange(w.lock)
 		case p != nil && p.isWaiting():
 			a.existingRequest = s.mustQueuedRequest(p.arrivalNumber)
@@ -249,7 +249,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 // isRetryOfTransaction reports whether an acquire retries a pending transaction that asks for the permits w.
 func (s *State) isRetryOfTransaction(a *acquireContext, w requestedLock) bool {
 	isPrepare := a.transactionID != (TransactionID{})
-	if w.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.format < SlotFormat {
+	if w.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.followsOldRule(oldRetryChecksLimit) {
 		return false
 	}
 	t := s.overlappingTransaction(a.lease, []requestedLock{w})
@@ -431,7 +431,7 @@ func (a *acquireContext) trackedAttempt() trackedAttempt {
 // request stays.
 func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
 	if isPrepare := a.transactionID != (TransactionID{}); isPrepare != a.existingRequest.isPrepare() &&
-		s.format >= RegistrationFormat {
+		!s.followsOldRule(oldNoRegistration) {
 		return s.refuseBesideTransaction(a)
 	}
 	both := *a.existingRequest
@@ -456,7 +456,7 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 	switch {
 	case w.waitMillis == 0 && mustWait:
 		return refuseHeld(s.missingLocks())
-	case s.format < UpdateFormat && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
+	case s.followsOldRule(oldFixedValues) && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
 		return refuseOwnerChange(anchor)
 	case i >= 0 && w.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
 		return refuseHeld(s.missingLocks())

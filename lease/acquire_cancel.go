@@ -68,7 +68,7 @@ func (cmd cancel) apply(s *State) *leasepb.Result {
 	case cmd.ForLockGroup || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER || cmd.Attempt.GetSendCount() == 0:
 	case known != nil && known.isNumbered() && known.replayRule == replayWhileHeld:
 		return cmd.cancelNumbered(s, *known)
-	case known == nil && s.scratch.command.Request != nil && s.format >= SessionFormat:
+	case known == nil && s.scratch.command.Request != nil && !s.followsOldRule(oldNoNumberedRequests):
 		return cmd.cancelNumbered(s, k) // the acquire may still arrive
 	}
 	return cmd.cancelAttempt(s)
@@ -120,10 +120,10 @@ func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
 		return &leasepb.Result{}
 	}
 	// Earlier formats keep the other locks of the grant if the lease waits again for the first one.
-	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() && s.format < GraceFormat {
+	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() && s.followsOldRule(oldCancelSparesGrant) {
 		return &leasepb.Result{}
 	}
-	if !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) && s.format >= SessionFormat {
+	if !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) && !s.followsOldRule(oldNoNumberedRequests) {
 		return &leasepb.Result{} // the home has moved, and with it the record of later sends (R27)
 	}
 	return s.releaseUndeliveredGrant(cmd.Cancel, cmd.lockNames())
@@ -139,7 +139,7 @@ func (cmd cancel) cancelWait(s *State) bool {
 		return true
 	}
 	names := cmd.lockNames()
-	if s.format < SessionFormat {
+	if s.followsOldRule(oldCancelAtFirstLock) {
 		names = names[:1]
 	}
 	for _, name := range names {

@@ -149,7 +149,7 @@ func (s *State) newPendingAcquire(a *acquireContext, l *lease) pendingAcquire {
 		requestedLocks: slices.Clone(s.scratch.requestedLocks),
 		owner:          cmp.Or(a.cmd.Owner, l.owner),
 		metadata:       newMetadataPairs(a.cmd.Metadata),
-		namesOwner:     s.format >= UpdateFormat && namesOwner(a.cmd),
+		namesOwner:     !s.followsOldRule(oldFixedValues) && namesOwner(a.cmd),
 	}
 }
 
@@ -428,7 +428,7 @@ func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer Attem
 		if w.keyHash != nil {
 			ref := w.keyRef(l.id)
 			if !slices.Contains(attempts[:i].distinctKeys(l.id), ref) {
-				isRepeated := answer.isRepeated || a.isRepeated && s.format >= GraceFormat
+				isRepeated := answer.isRepeated || a.isRepeated && !s.followsOldRule(oldKeyForgetsRepeat)
 				s.finishKey(ref, answer.grantedEntries, isRepeated)
 			}
 			a.newKey = s.newKeyRef(s.keyRecord(ref.homeHash, ref.hash))

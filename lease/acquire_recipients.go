@@ -26,13 +26,13 @@ const GraceFormat = 6
 const FinalAcquireFormat = 6
 
 func (s *State) isFinal(cmd *leasepb.Acquire) bool {
-	return cmd.IsFinal && s.format >= FinalAcquireFormat
+	return cmd.IsFinal && !s.followsOldRule(oldNoFinalAcquires)
 }
 
 // rememberedRecipients returns the recipients that a new holder records.
 func (s *State) rememberedRecipients(of trackedAttempts) trackedAttempts {
 	hasKey := slices.ContainsFunc(of, trackedAttempt.hasIdempotencyKey)
-	if hasKey && s.format < GraceFormat || s.followsOldRule(oldFinalGrants) {
+	if hasKey && s.followsOldRule(oldKeyedGrantsStay) || s.followsOldRule(oldFinalGrants) {
 		return nil
 	}
 	var recipients trackedAttempts
@@ -141,7 +141,7 @@ func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released boo
 
 // newKeyRef returns the value of Result.new_key for the grant that has created a record.
 func (s *State) newKeyRef(k *keyRecord) *leasepb.RememberedKeyRef {
-	if k.isNumbered() || k.replayRule != replayWhileHeld || s.format < GraceFormat {
+	if k.isNumbered() || k.replayRule != replayWhileHeld || s.followsOldRule(oldKeyedGrantsStay) {
 		return nil
 	}
 	return &leasepb.RememberedKeyRef{Hash: k.hash[:], Index: k.index, HomeHash: k.homeHash}
@@ -150,7 +150,7 @@ func (s *State) newKeyRef(k *keyRecord) *leasepb.RememberedKeyRef {
 // noteReplay records that a retry is answered from the record of a key. Its client may rely on the grant
 // from now on, although a Cancel of that grant may be in the log already.
 func (s *State) noteReplay(k *keyRecord) {
-	if k.isPending || k.wasReplayed || k.replayRule != replayWhileHeld || s.format < GraceFormat {
+	if k.isPending || k.wasReplayed || k.replayRule != replayWhileHeld || s.followsOldRule(oldKeyedGrantsStay) {
 		return
 	}
 	replayed := *k

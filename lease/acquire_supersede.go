@@ -57,7 +57,7 @@ func (s *State) refuseMisplacedSupersede(cmd acquire) *leasepb.Result {
 	switch {
 	case !cmd.Supersede:
 		return nil
-	case s.format < SupersedeFormat:
+	case s.followsOldRule(oldNoSupersede):
 		return refuseWith(leasepb.Code_INVALID, "the group's format has no superseding acquires")
 	case cmd.keyHome() != HashNamespace(cmd.Locks[0].Namespace):
 		return refuseWith(leasepb.Code_NEEDS_REGISTRATION, "the group of the lock decides a superseding acquire")

@@ -47,7 +47,7 @@ func namesOwner(cmd *leasepb.Acquire) bool {
 }
 
 func (s *State) updateOfAcquire(cmd *leasepb.Acquire) (u holderUpdate) {
-	if s.format < UpdateFormat {
+	if s.followsOldRule(oldFixedValues) {
 		return u
 	}
 	if namesOwner(cmd) {
@@ -58,7 +58,7 @@ func (s *State) updateOfAcquire(cmd *leasepb.Acquire) (u holderUpdate) {
 }
 
 func (s *State) updateOfPending(p *pendingAcquire) (u holderUpdate) {
-	if s.format < UpdateFormat {
+	if s.followsOldRule(oldFixedValues) {
 		return u
 	}
 	if p.namesOwner {

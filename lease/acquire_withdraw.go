@@ -43,7 +43,7 @@ func refuseWithdrawn() *leasepb.Result {
 // withdrawKey applies a withdrawal. k is the stored record of its key, or a new one. If the result has More, the leader
 // must first take back its Grants in other groups.
 func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Result {
-	if s.format < WithdrawalFormat {
+	if s.followsOldRule(oldNoWithdrawals) {
 		return refuseWith(leasepb.Code_INVALID, "the group's format has no withdrawals")
 	}
 	result := refuseWithdrawn()

@@ -30,7 +30,7 @@ func (cmd batch) validate() string {
 }
 
 func (cmd batch) apply(s *State) *leasepb.Result {
-	if s.format < BatchFormat {
+	if s.followsOldRule(oldNoBatches) {
 		return refuseWith(leasepb.Code_INVALID, "the format of the group has no batches")
 	}
 	run := s.beginBatch(cmd.Batch)

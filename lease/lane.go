@@ -169,7 +169,7 @@ func (o *laneOutcome) isGrant() bool { return o.lease != ID{} }
 func (c *stateChecker) checkLane(r *laneRecord) {
 	s := c.state
 	require := c.subject("lane with index", r.index)
-	require(s.format >= BatchFormat, "the format has no lanes")
+	require(!s.followsOldRule(oldNoBatches), "the format has no lanes")
 	require(r.sequence > 0 && r.index > 0 && r.index <= s.counter, "its sequence number or index is out of range")
 	require(!r.isAmbiguous || len(r.outcomes) == 0, "it is ambiguous, and has outcomes")
 	for i := range r.outcomes {

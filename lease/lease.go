@@ -182,7 +182,7 @@ func (l *lease) lowerPromise(remainingMillis int64) {
 // was shortened, the holder may rely on the lock for longer than the TTL that the operator sees, so the delay is
 // extended (R14). A delay below the TTL is a deliberate choice not to wait for the holder.
 func (s *State) forcedDelay(l *lease, requestedMillis int64) int64 {
-	if s.format < PromiseFormat || requestedMillis < l.ttlMillis {
+	if s.followsOldRule(oldShortForcedDelay) || requestedMillis < l.ttlMillis {
 		return requestedMillis
 	}
 	return max(requestedMillis, l.promisedMillis)
@@ -243,7 +243,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 		metadata:        newMetadataPairs(of.GetMetadata()),
 		generation:      s.generation,
 
-		keysAreWithLocks: s.format >= RegistrationFormat,
+		keysAreWithLocks: !s.followsOldRule(oldNoRegistration),
 	}
 	s.derived.recordBytes += l.sizeBytes()
 	s.derived.leasesByMaker.add(l.madeBy, 1)

@@ -24,7 +24,7 @@ func (s *State) noteLostLock(l *lease, lost lostLock) {
 	if slices.Contains(l.lostLocks, lost) || s.followsOldRule(oldUnreportedLosses) {
 		return
 	}
-	if s.format >= RegistrationFormat && l.lostToken(lost.lock) > lost.token {
+	if !s.followsOldRule(oldLateLossWins) && l.lostToken(lost.lock) > lost.token {
 		return // a late note must not hide a later loss from ForgetLostLocks
 	}
 	s.forgetLostLock(l, lost.lock, math.MaxUint64)
@@ -46,7 +46,7 @@ func (s *State) forgetLostLock(l *lease, lock lockName, token uint64) {
 // forgetRegainedLocks removes the lost locks that a mutable lease holds again in this group. A move can bring such a
 // holder here before its grant is confirmed, and a retry of the acquire then skips the confirmation (R29).
 func (s *State) forgetRegainedLocks(l *lease) {
-	if s.format < RegistrationFormat {
+	if s.followsOldRule(oldRegainedStaysLost) {
 		return
 	}
 	for _, lost := range l.lostLocks {

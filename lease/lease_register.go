@@ -39,7 +39,7 @@ func ticketSlot(id ID, namespace string) uint64 {
 
 // invalidateTickets voids the tickets that were issued so far for a lease and a namespace.
 func (s *State) invalidateTickets(id ID, namespace string) {
-	if s.format < RegistrationFormat {
+	if s.followsOldRule(oldNoRegistration) {
 		return
 	}
 	if s.tickets.bySlot == nil {
@@ -50,7 +50,7 @@ func (s *State) invalidateTickets(id ID, namespace string) {
 
 // invalidateAllTickets also voids those of a range's previous groups, whose counters were not greater (R16).
 func (s *State) invalidateAllTickets() {
-	if s.format >= RegistrationFormat {
+	if !s.followsOldRule(oldNoRegistration) {
 		s.tickets = ticketBounds{least: s.counter + 1}
 	}
 }
@@ -170,7 +170,7 @@ func (s *State) hasKeyAtHome(l *lease, key *leasepb.IdempotencyKey) bool {
 func (s *State) refuseNewKeyAtHome(cmd *leasepb.Acquire) *leasepb.Result {
 	entry := s.scratch.command
 	isFromNode := entry.Format >= OldestFormat
-	if s.format < RegistrationFormat || entry.Key == nil || !isFromNode || !IsForOneNamespace(cmd) {
+	if s.followsOldRule(oldNoRegistration) || entry.Key == nil || !isFromNode || !IsForOneNamespace(cmd) {
 		return nil
 	}
 	l := s.liveLease(IDFromBytes(cmd.Lease))
@@ -312,7 +312,7 @@ func ConfirmedResult(r, home *leasepb.Result) *leasepb.Result {
 // For one that has not arrived yet, it returns a new record. Attempts are unique, so a record with the namespace of
 // the lock is no other request's.
 func (cmd cancel) recordInLockGroup(s *State) (k keyRecord, found bool) {
-	if s.format < RegistrationFormat || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
+	if s.followsOldRule(oldNoRegistration) || cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
 		return k, false
 	}
 	k = newKeyWithLease(replayWhileHeld, cmd.Lease)

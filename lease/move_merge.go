@@ -126,7 +126,7 @@ func (u *moveMerge) mergeLeases() {
 			own.copyRegistration(l)
 			for f := range l.remoteNamespaces.all {
 				s.listNamespace(own, f.namespace, f.decisionNumber)
-				if f.isClosed && s.format >= SessionFormat { // v0.2.0 opens it again
+				if f.isClosed && !s.followsOldRule(oldReopenedNamespace) {
 					s.closeRemoteNamespace(l.id, f.namespace)
 				}
 			}

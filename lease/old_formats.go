@@ -1,19 +1,15 @@
 package lease
 
-import (
-	"slices"
-
-	"lockd/lease/leasepb"
-)
-
 // A log can hold entries of any earlier version. A replica that replays them must reach exactly the state that clients
 // saw then: one number more or less from the counter changes every later token, a release no longer matches its grant,
 // and the lock returns to its previous holder. So each entry is applied by the rules of the format that its group had,
 // including their faults.
 //
-// This file has the rules of the formats before OldestFormat. They only serve replay, because every command that this
-// version proposes raises its group to OldestFormat at least. To read the current rules, take each call of
-// followsOldRule as false. snapshot_records.go marks the fields that old snapshots lack.
+// This file lists every rule that has changed. To read the current rules, take each call of followsOldRule as false.
+// Code that only old logs or old nodes reach is in the other files named old_*.go.
+//
+// To change what an entry does, name the released behaviour here, and add a log that fails without the rule. Nothing
+// else in the package may branch on a format.
 
 // firstFormat is the format of a group until a command names another one. Version 0.1.0 named none.
 const firstFormat = 1
@@ -44,6 +40,8 @@ const (
 	oldVotes oldRule = 1
 	// oldSpelledKeys: an idempotency key is stored under the hashes of the request's exact text.
 	oldSpelledKeys oldRule = 1
+	// oldNoQueueTime: a snapshot lacks the time at which a request was queued.
+	oldNoQueueTime oldRule = 1
 )
 
 // The rules that ended with format 2.
@@ -59,6 +57,10 @@ const (
 	oldGroupSize oldRule = 2
 	// oldRemoteRepeats: a transaction counts as a new grant even if the lease already held its locks in other groups.
 	oldRemoteRepeats oldRule = 2
+	// oldLeaseFields: a snapshot lacks a lease's maker, its promised time and its checkpoint.
+	oldLeaseFields oldRule = 2
+	// oldLimitInEntries: a snapshot has the limit of a lock only in the lock's entries.
+	oldLimitInEntries oldRule = 2
 )
 
 // The rules that ended with format 3.
@@ -73,61 +75,66 @@ const (
 	oldNoIdleLeases oldRule = 3
 )
 
+// The rules that ended with format 4.
+const (
+	// oldNoNumberedRequests: the number of a request is ignored.
+	oldNoNumberedRequests oldRule = 4
+	// oldCancelAtFirstLock: a Cancel looks for the wait only at its first lock.
+	oldCancelAtFirstLock oldRule = 4
+	// oldReopenedNamespace: a move reopens a closed remote namespace.
+	oldReopenedNamespace oldRule = 4
+	// oldUnboundedForce: the retry of a forced release can take later grants too.
+	oldUnboundedForce oldRule = 4
+)
+
 // The rules that ended with format 5.
 const (
+	// oldRetryChecksLimit: a transaction's retry is checked against the lock's current limit.
+	oldRetryChecksLimit oldRule = 5
+	// oldFixedValues: owner and metadata cannot change.
+	oldFixedValues oldRule = 5
+	// oldNoRegistration: leases are not registered in the groups of their locks.
+	oldNoRegistration oldRule = 5
+	// oldLateLossWins: a late note of a lost lock replaces a newer one.
+	oldLateLossWins oldRule = 5
+	// oldRegainedStaysLost: a lock stays listed as lost when a move brings its new grant to the home of its lease.
+	oldRegainedStaysLost oldRule = 5
+	// oldCancelSparesGrant: a Cancel keeps a grant if the lease waits again for its first lock.
+	oldCancelSparesGrant oldRule = 5
+	// oldKeyedGrantsStay: an undelivered grant with a key is not taken back.
+	oldKeyedGrantsStay oldRule = 5
+	// oldMissedCancel: a holder that a Cancel has missed counts as undone.
+	oldMissedCancel oldRule = 5
+	// oldKeyForgetsRepeat: a key does not record that its grant was a repeat.
+	oldKeyForgetsRepeat oldRule = 5
+	// oldShortForcedDelay: the lock-delay of a forced release ignores an earlier, longer TTL.
+	oldShortForcedDelay oldRule = 5
+	// oldNoRounds: a transaction does not record its round.
+	oldNoRounds oldRule = 5
 	// oldUnchargedLists: changes to a lease's list of namespaces do not count towards the budget of an entry.
 	oldUnchargedLists oldRule = 5
 	// oldNoBarrier: a forced release never closes its lock, and depends on any intent, even if it names another token.
 	oldNoBarrier oldRule = 5
 	// oldKeysAmongLocks: keys count towards the room for locks, and a full table of keys refuses releases too.
 	oldKeysAmongLocks oldRule = 5
+	// oldKeyFields: a snapshot lacks the second byte of a key's flags, and the fields that it announces.
+	oldKeyFields oldRule = 5
+	// oldNoKeyCheckpoints: the checkpoint of a key has no effect.
+	oldNoKeyCheckpoints oldRule = 5
+	// oldNoFinalAcquires: a grant can be taken back even if its acquire asks to be final.
+	oldNoFinalAcquires oldRule = 5
+	// oldNoWithdrawals: a withdrawal is refused.
+	oldNoWithdrawals oldRule = 5
+	// oldNoSupersede: a superseding acquire is refused.
+	oldNoSupersede oldRule = 5
+	// oldNoBatches: a batch is refused, so there are no lanes.
+	oldNoBatches oldRule = 5
+	// oldNoSlots: a request for slots is refused.
+	oldNoSlots oldRule = 5
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 
-// recheckAllWaitsOfHolders is recheckDependentRequests under oldQueueScan. If a holder's lease has a waiting request
-// that includes a lock which it holds, all locks for which the lease waits are rechecked. The order of the rechecks
-// decides the order of the grants.
-func (s *State) recheckAllWaitsOfHolders(l *lockRecord) {
-	if len(s.preparesDependingOn(l.name)) == 0 {
-		return
-	}
-	isHeld := func(w requestedLock) bool { return !w.needsGrant }
-	for holder := range l.holders.allEntries {
-		var awaited []lockName
-		dependsOnHeldLock := false
-		for e := range s.lockEntriesOf(holder.lease, "") {
-			if !e.isWaiting() {
-				continue
-			}
-			awaited = append(awaited, e.lock)
-			if slices.ContainsFunc(s.mustQueuedRequest(e.arrivalNumber).requestedLocks, isHeld) {
-				dependsOnHeldLock = true
-			}
-		}
-		if !dependsOnHeldLock {
-			continue
-		}
-		for _, name := range awaited {
-			s.scheduleRecheck(s.mutableLock(name))
-		}
-	}
-}
-
-// groupFullCode returns the code with which a full group refuses.
-func (s *State) groupFullCode() leasepb.Code {
-	if s.followsOldRule(oldGroupSize) {
-		return leasepb.Code_QUOTA_EXCEEDED
-	}
-	return leasepb.Code_GROUP_FULL
-}
-
-// codeSingleLockDelay is codeLockDelays under oldSingleLockDelay.
-func (l *lockRecord) codeSingleLockDelay(c *snapshotCodec) {
-	if c.isReading {
-		l.lockDelays = []*lockDelay{{name: l.name, mode: modeExclusive}}
-	}
-	codeNumber(c, &l.lockDelays[0].index)
-	codeNumber(c, &l.lockDelays[0].delayMillis)
-}
+// followsOldRule reports whether the snapshot's format is old enough for the rule to apply.
+func (c *snapshotCodec) followsOldRule(r oldRule) bool { return c.format <= uint64(r) }

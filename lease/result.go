@@ -108,7 +108,7 @@ type AttemptResult struct {
 }
 
 func (s *State) addAttemptResult(a AttemptResult) {
-	a.isLeaseRemote = s.format >= RegistrationFormat && !s.OwnsHash(a.Lease.HomeHash())
+	a.isLeaseRemote = !s.followsOldRule(oldNoRegistration) && !s.OwnsHash(a.Lease.HomeHash())
 	s.outcome.AttemptResults = append(s.outcome.AttemptResults, a)
 }
 

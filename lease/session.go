@@ -240,7 +240,7 @@ func (s *State) applyWithNewKey(op operation, k *keyRecord) *leasepb.Result {
 // refused one is not stored. It returns false if this send is void (R27).
 func (s *State) noteSend(homeHash uint64) bool {
 	request := s.scratch.command.Request
-	if request == nil || s.format < SessionFormat {
+	if request == nil || s.followsOldRule(oldNoNumberedRequests) {
 		return true
 	}
 	hash := attemptIDOf(request).sessionKey()
@@ -323,7 +323,7 @@ func (s *State) isUndone(k *keyRecord) bool {
 // here before the Cancel has reached its group.
 func (s *State) wasMissedByCancel(k *keyRecord, granted *lockEntry) bool {
 	isOfRequest := func(w trackedAttempt) bool { return w.attemptID.sessionKey() == k.hash }
-	return s.format >= GraceFormat && slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
+	return !s.followsOldRule(oldMissedCancel) && slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
 }
 
 func (s *State) isStillHeld(granted *lockEntry) bool {
@@ -420,7 +420,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 }
 
 func (s *State) remembersRepeated(k *keyRecord) bool {
-	return k.isNumbered() || s.format >= GraceFormat
+	return k.isNumbered() || !s.followsOldRule(oldKeyForgetsRepeat)
 }
 
 // resumeCommand continues a release for which earlier entries had no budget left. The
@@ -450,7 +450,7 @@ func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
 
 // noteLastToken keeps the repeat of a forced release that has begun from taking later grants too.
 func (s *State) noteLastToken(k *keyRecord, part *leasepb.Result) {
-	if len(k.lockEntries) > 0 && s.format >= SessionFormat {
+	if len(k.lockEntries) > 0 && !s.followsOldRule(oldUnboundedForce) {
 		k.lastToken = part.LastToken
 	}
 }
@@ -529,7 +529,7 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 		return result
 	}
 	l := s.liveLease(k.lease)
-	if l == nil && !s.OwnsHash(k.lease.HomeHash()) && s.format >= RegistrationFormat {
+	if l == nil && !s.OwnsHash(k.lease.HomeHash()) && !s.followsOldRule(oldNoRegistration) {
 		return refuseReleasedSince() // only the home group knows whether the lease is alive
 	}
 	if refusal := refuseEndedOrFenced(l); refusal != nil {

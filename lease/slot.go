@@ -38,7 +38,7 @@ func validateSlots(r *leasepb.LockRequest) string {
 // refuseSlots returns a refusal if a request does not fit the slots of its lock, else nil. own is the entry that the
 // lease has for the lock. It and l may be nil.
 func (s *State) refuseSlots(l *lockRecord, own *lockEntry, w requestedLock) *leasepb.Result {
-	if w.wantsSlots && s.format < SlotFormat {
+	if w.wantsSlots && s.followsOldRule(oldNoSlots) {
 		return refuseWith(leasepb.Code_UNAVAILABLE, "the format of the group has no slots yet")
 	}
 	if refusal := refuseOtherPool(l, w); refusal != nil {

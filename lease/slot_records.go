@@ -18,7 +18,7 @@ func codeMode(c *snapshotCodec, mode *leasepb.Mode, hasSlots bool) bool {
 	}
 	codeNumber(c, &number)
 	hasSlots = number&modeHasSlots != 0
-	if hasSlots && c.format < SlotFormat {
+	if hasSlots && c.followsOldRule(oldNoSlots) {
 		c.failCorrupt("slots in format %d", c.format)
 	}
 	if c.isReading {
@@ -132,7 +132,7 @@ func (c *stateChecker) checkSlots(l *lockRecord) {
 		ok(want == nil, "has slots, and no table of them")
 		return
 	}
-	ok(c.state.format >= SlotFormat && l.needsSlotTable(), "has a needless table of slots")
+	ok(!c.state.followsOldRule(oldNoSlots) && l.needsSlotTable(), "has a needless table of slots")
 	ok(slices.Equal(slices.Collect(l.slots.taken.all), slices.Collect(want.all)), "its taken slots are miscounted")
 	pool := l.slots.names
 	if pool == nil {

@@ -301,8 +301,11 @@ func (c *snapshotCodec) codeSharedText(t *string) {
 	}
 }
 
-// codeFlags writes or reads up to eight flags.
+// codeFlags writes or reads up to eight flags as one byte.
 func (c *snapshotCodec) codeFlags(flags ...*bool) {
+	if len(flags) > 8 {
+		panic("lease: more than eight flags; add a second byte in a new format")
+	}
 	var b [1]byte
 	for i, f := range flags {
 		if *f {

@@ -149,7 +149,7 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced, &l.isRegistered, &l.keysAreWithLocks)
 	codeList(c, &l.metadata, (*metadataPair).code)
 	l.remoteNamespaces.code(c, (*remoteNamespace).code)
-	if c.format >= 3 {
+	if !c.followsOldRule(oldLeaseFields) {
 		codeNumber(c, &l.promisedMillis)
 		c.codeSharedText(&l.madeBy)
 		codeNumber(c, &l.remainingMillis)
@@ -176,7 +176,7 @@ func (p *metadataPair) code(c *snapshotCodec) {
 func (f *remoteNamespace) code(c *snapshotCodec) {
 	c.codeSharedText(&f.namespace)
 	codeNumber(c, &f.decisionNumber)
-	if c.format >= 4 {
+	if !c.followsOldRule(oldNoIdleLeases) {
 		c.codeFlags(&f.isClosed)
 	}
 }
@@ -209,10 +209,10 @@ func (l *lockRecord) code(c *snapshotCodec) {
 	if hasLockDelay {
 		l.codeLockDelays(c)
 	}
-	if c.format >= 2 {
+	if !c.followsOldRule(oldSharedIndex) {
 		codeNumber(c, &l.index)
 	}
-	if c.format >= 3 { // Before, only the lock's entries had the limit.
+	if !c.followsOldRule(oldLimitInEntries) {
 		codeNumber(c, &l.permitLimit)
 	}
 	if isUnfinished {
@@ -242,7 +242,7 @@ func (l *lockRecord) code(c *snapshotCodec) {
 }
 
 func (l *lockRecord) codeLockDelays(c *snapshotCodec) {
-	if c.format < 3 {
+	if c.followsOldRule(oldSingleLockDelay) {
 		l.codeSingleLockDelay(c)
 		return
 	}
@@ -337,7 +337,7 @@ func (r *queuedRequest) code(c *snapshotCodec) {
 	codeNumber(c, &r.arrivalNumber)
 	r.transactionID.code(c)
 	r.pendingAcquire.code(c)
-	if c.format >= 2 {
+	if !c.followsOldRule(oldNoQueueTime) {
 		codeSigned(c, &r.queuedAtMillis)
 	}
 	c.endRecord()
@@ -349,7 +349,7 @@ func (p *pendingAcquire) code(c *snapshotCodec) {
 	c.codeSharedText(&p.owner)
 	codeList(c, &p.metadata, (*metadataPair).code)
 	codeList(c, &p.requestedLocks, (*requestedLock).code)
-	if c.format >= UpdateFormat {
+	if !c.followsOldRule(oldFixedValues) {
 		c.codeFlags(&p.namesOwner)
 	}
 }
@@ -360,7 +360,7 @@ func (t *transaction) code(c *snapshotCodec) {
 	codeList(c, &t.tokens, func(token *uint64, c *snapshotCodec) { codeNumber(c, token) })
 	codeNumber(c, &t.decisionNumber)
 	codeTexts(c, &t.unacknowledged)
-	if c.format >= RoundFormat {
+	if !c.followsOldRule(oldNoRounds) {
 		t.round.code(c)
 	}
 	t.recipients.code(c)
@@ -400,7 +400,7 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeBytes(k.lease[:])
 	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
 	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
-	if c.format >= GraceFormat {
+	if !c.followsOldRule(oldKeyFields) {
 		hasCheckpoint, supersedes := k.remainingMillis > 0, k.startNumber != 0
 		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes)
 		if supersedes {
@@ -425,7 +425,7 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.index)
 	codeList(c, &k.notHeldLocks, (*lockName).code)
 	codeTexts(c, &k.remoteNamespaces)
-	if c.format >= 3 {
+	if !c.followsOldRule(oldKeyRecords) {
 		codeNumber(c, &k.attemptID.Boot)
 		codeNumber(c, &k.attemptID.Number)
 	}

@@ -526,3 +526,12 @@ func TestSnapshotWhileApplying(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestNinthFlagIsRefused(t *testing.T) {
+	defer func() {
+		if recover() == nil {
+			t.Error("the codec has accepted a flag that it cannot store")
+		}
+	}()
+	new(snapshotCodec).codeFlags(slices.Repeat([]*bool{new(true)}, 9)...)
+}

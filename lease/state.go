@@ -254,7 +254,7 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 		result.HasIdempotencyKey = ResultError(result) == nil
 		return result
 	}
-	if keyed, ok := op.(keyedOperation); ok && cmd.Request != nil && s.format >= SessionFormat {
+	if keyed, ok := op.(keyedOperation); ok && cmd.Request != nil && !s.followsOldRule(oldNoNumberedRequests) {
 		return s.applyNumbered(cmd, keyed)
 	}
 	return op.apply(s)

@@ -153,7 +153,7 @@ const KeyCheckpointFormat = 6
 // checkpointKey stores what is left of the retention of a key, unless the key was stored anew since.
 func (s *State) checkpointKey(c *leasepb.KeyCheckpoint) {
 	k := s.keyRecord(c.Key.HomeHash, KeyHash(c.Key.Hash))
-	if k == nil || k.isPending || k.index != c.Key.Index || !s.OwnsHash(k.homeHash) || s.format < KeyCheckpointFormat {
+	if k == nil || k.isPending || k.index != c.Key.Index || !s.OwnsHash(k.homeHash) || s.followsOldRule(oldNoKeyCheckpoints) {
 		return
 	}
 	changed := *k

@@ -49,7 +49,7 @@ func (cmd finish) apply(s *State) *leasepb.Result {
 	// A remote lease that stays idle must not list the namespace because of late messages: the lease
 	// may have ended, and this group would grant it locks.
 	// Neither must one that can be registered (R29).
-	mayGrantAlone := l.staysIdle || s.format >= RegistrationFormat
+	mayGrantAlone := l.staysIdle || !s.followsOldRule(oldNoRegistration)
 	if l.isRemote && (isHolder || !mayGrantAlone && cmd.Commit && len(mine) > 0) {
 		s.listNamespace(l, cmd.Namespace, cmd.DecisionNumber)
 	}

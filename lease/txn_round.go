@@ -73,7 +73,7 @@ func (t *transaction) defaultNextRound() Round {
 
 // setRound sets the round of a record that is not stored yet.
 func (s *State) setRound(t *transaction, r Round) {
-	if s.format >= RoundFormat {
+	if !s.followsOldRule(oldNoRounds) {
 		t.round = r
 	}
 }

@@ -93,7 +93,7 @@ func (s *StateMachine) replaceAuthority(a *shardpb.Authority) *shardpb.SystemApp
 		return refusedResult(api.ChangeConflict, "some nodes have no certificate of the present authority yet: start them, or remove them first")
 	}
 	s.State.Authorities = append([]*shardpb.Authority{a}, all...)
-	if s.State.Format >= RevocableInvitationsFormat {
+	if !s.followsOldRule(oldLastingInvitations) {
 		s.State.Invitations = nil
 	}
 	return nil

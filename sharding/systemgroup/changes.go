@@ -182,10 +182,6 @@ func (s *StateMachine) runningReplicaChange() *shardpb.Change {
 	})
 }
 
-// concurrentChangesFormat is the first format whose log knows that steps run concurrently: moves between different
-// groups are open together, and a placement counts for a change that has passed another.
-const concurrentChangesFormat = 6
-
 // IsFinished tells whether a change has ended, in whatever way.
 func IsFinished(c *shardpb.Change) bool {
 	return c.State != shardpb.ChangeState_CHANGE_QUEUED && c.State != shardpb.ChangeState_CHANGE_RUNNING
@@ -277,7 +273,7 @@ func (s *StateMachine) dropGroup(id uint64) *shardpb.SystemApplied {
 // one move at a time, so it sees the moves in the order of their numbers (R1, R23).
 func (s *StateMachine) blocksMove(m *shardpb.Move, from, to uint64) bool {
 	sharesGroup := m.From == from || m.From == to || m.To == from || m.To == to
-	return sharesGroup || s.State.Format < concurrentChangesFormat
+	return sharesGroup || s.followsOldRule(oldSerialChanges)
 }
 
 // openMove opens a move (R1).

@@ -7,16 +7,13 @@ import (
 	"lockd/sharding/shardpb"
 )
 
-// evictedTokensFormat is the first format in which an expired token gives way to a new one.
-const evictedTokensFormat = 6
-
 // makeRoomForToken removes the token that expired first from a full list, in place. Expired tokens are kept only to
 // be listed and rotated, which must not prevent a new one. Valid tokens are never removed.
 func (s *StateMachine) makeRoomForToken(
 	tokens []*shardpb.AccessToken, id string, atUnixMs int64,
 ) []*shardpb.AccessToken {
 	_, exists := findAccessToken(tokens, id)
-	if exists || len(tokens) < maxTokens || s.State.Format < evictedTokensFormat {
+	if exists || len(tokens) < maxTokens || s.followsOldRule(oldExpiredTokensStay) {
 		return tokens
 	}
 	first := slices.MinFunc(tokens, func(a, b *shardpb.AccessToken) int {

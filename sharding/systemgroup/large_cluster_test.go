@@ -115,7 +115,7 @@ func TestReplicasPassAStalledChangeOfGroups(t *testing.T) {
 }
 
 func TestMovesOfDifferentGroupsOverlap(t *testing.T) {
-	for format, want := range map[uint64]int{concurrentChangesFormat - 1: 1, concurrentChangesFormat: 4} {
+	for format, want := range map[uint64]int{uint64(oldSerialChanges): 1, uint64(oldSerialChanges) + 1: 4} {
 		c := newTimedRealm(t, slowDatacenter, 4, 3)
 		c.setFormat(format)
 		c.fill()

@@ -37,7 +37,7 @@ func (o *clusterController) mayBalance() bool {
 	if after == 0 {
 		return false
 	}
-	if o.system.State.Format < LeaderPinFormat {
+	if o.system.followsOldRule(oldNoLeaderPins) {
 		after = max(after, leaderPinDuration) // the log cannot tell which leaders an operator has chosen
 	}
 	return o.now >= o.balancer.calmSince+after

@@ -35,10 +35,10 @@ func TestExpiredTokensGiveWay(t *testing.T) {
 	m := withTokens(t, maxTokens)
 	m.send(newTokenAt(1, time.Second-time.Millisecond), "revoke some")
 
-	m.State.Format = evictedTokensFormat - 1
+	m.State.Format = uint64(oldExpiredTokensStay)
 	m.send(newTokenAt(1, time.Hour), "revoke some")
 
-	m.State.Format = evictedTokensFormat
+	m.State.Format = uint64(oldExpiredTokensStay) + 1
 	for range 2 { // the second entry is a duplicate, and needs no room
 		m.send(newTokenAt(1, time.Hour), "")
 		tokens := m.State.Access.Tokens

@@ -189,13 +189,13 @@ func (s *StateMachine) recordPlacement(p *shardpb.PlaceReplica) *shardpb.SystemA
 	} else {
 		g.Replicas = append(g.Replicas, p.Node)
 		slices.Sort(g.Replicas)
-		if g != s.State.System && s.State.Format >= NumberedReplicasFormat {
+		if g != s.State.System && !s.followsOldRule(oldUnnumberedReplicas) {
 			g.LastReplicaNumber++
 			g.ReplicaIds = append(g.ReplicaIds, uint64(consensus.NewReplicaID(consensus.NodeID(p.Node), g.LastReplicaNumber)))
 		}
 	}
 	c := s.currentChange()
-	if s.State.Format >= concurrentChangesFormat {
+	if !s.followsOldRule(oldSerialChanges) {
 		c = cmp.Or(s.runningReplicaChange(), c)
 	}
 	if c != nil && ChangesReplicas(c) {

@@ -11,7 +11,7 @@ import (
 )
 
 // The system group replays old entries by the rules of their format, as data groups do (lease/old_formats.go). This
-// file has the rules of the formats before lease.OldestFormat, and the step that leaves those formats.
+// file lists every rule that has changed, and has the step that leaves the formats before lease.OldestFormat.
 
 // An oldRule is a behaviour that has changed. Its value is the last format that had it.
 type oldRule uint64
@@ -24,6 +24,21 @@ const (
 	oldLateCancels oldRule = 2
 	// oldUncountedTTLs: the group has no bound for the TTLs of leases.
 	oldUncountedTTLs oldRule = 2
+	// oldUnnumberedReplicas: every replica has the number 0.
+	oldUnnumberedReplicas oldRule = 4
+	// oldSerialChanges: only one move is open at a time, and a placement counts for the oldest change even if another
+	// has passed it.
+	oldSerialChanges oldRule = 5
+	// oldLastingInvitations: invitations outlive the rotation of their CA.
+	oldLastingInvitations oldRule = 5
+	// oldExpiredTokensStay: an expired token does not give way to a new one.
+	oldExpiredTokensStay oldRule = 5
+	// oldRetriesByHash: the retry of a change is recognized by its hash alone.
+	oldRetriesByHash oldRule = 5
+	// oldNoCountdowns: the leader logs no checkpoints of its countdowns.
+	oldNoCountdowns oldRule = 5
+	// oldNoLeaderPins: the log does not record the leaders that an operator has chosen.
+	oldNoLeaderPins oldRule = 5
 )
 
 // appliesTo reports whether a format is old enough for the rule to apply.
@@ -55,13 +70,10 @@ func (s *StateMachine) raiseOldNodes(now time.Duration) (proposals []consensus.P
 	return proposals, s.raiseRetryAt
 }
 
-// comparedChangesFormat is the first format in which a retry is also recognized by the fields of its change.
-const comparedChangesFormat = 6
-
 // isRetryWithAnotherHash reports whether retry requests the same as the stored change with its nonce, although their
 // bodies have different hashes. Format 2 hashed fewer fields of a request, and had no resets of groups.
 func (s *StateMachine) isRetryWithAnotherHash(stored, retry *shardpb.Change) bool {
-	if s.State.Format < comparedChangesFormat || stored.Kind == shardpb.ChangeKind_CHANGE_RESET_GROUP {
+	if s.followsOldRule(oldRetriesByHash) || stored.Kind == shardpb.ChangeKind_CHANGE_RESET_GROUP {
 		return false
 	}
 	return stored.Kind == retry.Kind && stored.Add == retry.Add && stored.Group == retry.Group &&

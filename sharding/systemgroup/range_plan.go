@@ -103,7 +103,7 @@ func (o *clusterController) moveRanges(c *shardpb.Change) (isDone bool) {
 // openMoves starts a mover for each shift whose groups are free, up to the limit, and drops the finished shifts.
 func (o *clusterController) openMoves(c *shardpb.Change) {
 	p, limit := &o.rangePlan, maxOpenMoves
-	if o.system.State.Format < concurrentChangesFormat {
+	if o.system.followsOldRule(oldSerialChanges) {
 		limit = 1
 	}
 	if len(p.movers) >= limit {
