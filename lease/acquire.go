@@ -11,6 +11,11 @@ import (
 // acquire grants all requested locks, queues the request, begins a transaction, or refuses.
 type acquire struct{ *leasepb.Acquire }
 
+const (
+	malformedSupersede    = "a superseding acquire names several locks, or a decision"
+	malformedForLockGroup = "an acquire for the group of the locks names several namespaces, or has no lease"
+)
+
 func (cmd acquire) validate() string {
 	switch {
 	case !isValidLeaseID(cmd.GetLease()):
@@ -19,8 +24,8 @@ func (cmd acquire) validate() string {
 		return "no locks, or too many"
 	case cmd.WaitMs < 0 || cmd.WaitMs > maxDurationMillis:
 		return "the wait is out of range"
-	case cmd.Supersede && (len(cmd.Locks) > 1 || cmd.LockGroupDecision != 0):
-		return "a superseding acquire names several locks, or a decision"
+	case cmd.Supersede && len(cmd.Locks) > 1:
+		return malformedSupersede
 	}
 	for i, r := range cmd.Locks {
 		switch {
@@ -40,11 +45,11 @@ func (cmd acquire) validate() string {
 			}
 		}
 	}
-	if cmd.LockGroupDecision != 0 && (cmd.OneShot != nil || spansNamespaces(convertAll(cmd.Locks, newRequestedLock))) {
-		return "an acquire for the group of the locks names several namespaces, or has no lease"
+	if problem := cmd.validateOldDirect(); problem != "" {
+		return problem
 	}
-	if cmd.ForLockGroup && (!IsForOneNamespace(cmd.Acquire) || cmd.LockGroupDecision != 0) {
-		return "an acquire for the group of the locks names several namespaces, or has no lease"
+	if cmd.ForLockGroup && !IsForOneNamespace(cmd.Acquire) {
+		return malformedForLockGroup
 	}
 	isAtHome := IDFromBytes(cmd.Lease).HomeHash() == HashNamespace(cmd.Locks[0].Namespace)
 	if cmd.IsFinal && (!isAtHome || len(cmd.Locks) > 1 || cmd.WaitMs > 0) {
@@ -60,7 +65,7 @@ func (cmd acquire) validate() string {
 }
 
 func (cmd acquire) ownership(s *State) ownership {
-	if cmd.ForLockGroup || cmd.LockGroupDecision != 0 {
+	if cmd.ForLockGroup || cmd.isOldDirect() {
 		return s.ownershipOfNamespace(cmd.Locks[0].Namespace)
 	}
 	return s.ownershipOfLease(cmd.Lease)
@@ -76,14 +81,11 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 	if refusal := s.refuseMisplacedSupersede(cmd); refusal != nil {
 		return refusal
 	}
+	if result := s.applyOldAcquire(cmd); result != nil {
+		return result
+	}
 	if cmd.ForLockGroup {
 		return s.acquireInLockGroup(cmd.Acquire)
-	}
-	if cmd.LockGroupDecision != 0 {
-		return s.acquireForRemoteLease(cmd.Acquire)
-	}
-	if refusal := s.refuseNewKeyAtHome(cmd.Acquire); refusal != nil {
-		return refusal
 	}
 	return s.applyAcquire(cmd.Acquire, IDFromBytes(cmd.Lease), false)
 }
@@ -92,65 +94,78 @@ func (cmd acquire) apply(s *State) *leasepb.Result {
 // refuses. id is the lease; for a repeat with an idempotency key, it is the lease of the
 // first request, and isRepeat is set.
 func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasepb.Result {
-	// The lease may have ended between the proposal and this entry, so only this check
-	// counts.
-	l := s.liveLease(id)
-	if l == nil && (cmd.OneShot == nil || s.hasEnded(id)) {
-		return refuseLeaseNotFound()
+	a := acquireContext{cmd: cmd, id: id, lease: s.liveLease(id), keyHash: s.scratch.keyHash, isRepeat: isRepeat}
+	if refusal := s.refuseUnusableLease(&a); refusal != nil {
+		return refusal
 	}
-	if l != nil && l.isFenced {
-		return refuseFenced()
-	}
-	a := acquireContext{cmd: cmd, id: id, lease: l, keyHash: s.scratch.keyHash, isRepeat: isRepeat}
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
-	if r := a.existingRequest; isRepeat && r != nil && r.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0 && !s.followsOldRule(oldNoNumberedRequests) {
-		return s.joinRequest(&a) // also if a later transaction asks for a lock that the lease holds
+	if result := s.continueEarlierAcquire(&a); result != nil {
+		return result
 	}
-	if cmd.ForLockGroup {
-		isInTransaction := s.overlappingTransaction(l, s.scratch.requestedLocks) != nil
-		if isInTransaction && a.missingCount > 0 && a.existingRequest == nil {
-			return s.refuseBesideTransaction(&a)
-		}
-	} else if l != nil {
-		// A move can bring a held lock, for which the request waits in a transaction, into this group.
-		// A repeat must not get that lock: the transaction would grant it once more after its release.
-		t := s.overlappingTransaction(l, s.scratch.requestedLocks)
-		isRetry := t != nil && (isRepeat || t.attempts.indexOfAttempt(attemptIDOf(cmd.Attempt)) >= 0)
-		if t != nil && a.missingCount > 0 || isRetry && !s.followsOldRule(oldRepeatBesideTransaction) {
-			return s.joinTransaction(&a, t)
-		}
+	if refusal := s.refuseWithoutRoom(&a); refusal != nil {
+		return refusal
 	}
-	elsewhere := s.hasLockElsewhere(s.scratch.requestedLocks)
+	return s.grantOrWait(&a)
+}
+
+// refuseUnusableLease returns a refusal if the lease may not acquire locks, else nil. It may have ended between the
+// proposal and this entry, so only this check counts.
+func (s *State) refuseUnusableLease(a *acquireContext) *leasepb.Result {
+	createsLease := a.lease == nil && a.cmd.OneShot != nil && !s.hasEnded(a.id)
+	if createsLease {
+		return nil
+	}
+	return refuseEndedOrFenced(a.lease)
+}
+
+// continueEarlierAcquire returns the result of an acquire whose lease already holds all the locks, or waits for some.
+// It returns nil for a new request.
+func (s *State) continueEarlierAcquire(a *acquireContext) *leasepb.Result {
+	if s.isResendOfQueued(a) {
+		return s.joinRequest(a) // also if a later transaction asks for a lock that the lease holds
+	}
+	if result := s.meetTransaction(a); result != nil {
+		return result
+	}
 	switch {
 	case a.missingCount == 0:
-		return s.repeatGrant(&a)
+		return s.repeatGrant(a)
 	case a.existingRequest != nil:
-		return s.joinRequest(&a)
-	case l != nil && (l.uses.total()+a.missingCount > maxLockEntriesPerLease ||
-		!l.isRemote && l.uses.total()+l.remoteNamespaces.len()+a.missingCount > maxNamespacesAfterMoves):
+		return s.joinRequest(a)
+	}
+	return nil
+}
+
+// refuseWithoutRoom returns a refusal if a new request exceeds a limit of its lease, caller or group, else nil.
+func (s *State) refuseWithoutRoom(a *acquireContext) *leasepb.Result {
+	l := a.lease
+	if l == nil {
+		return s.refuseNewLease(a.cmd.OneShot)
+	}
+	entries := l.uses.total() + a.missingCount
+	if entries > maxLockEntriesPerLease || !l.isRemote && entries+l.remoteNamespaces.len() > maxNamespacesAfterMoves {
 		return refuseTooMany()
 	}
-	if l == nil {
-		if refusal := s.refuseNewLease(cmd.OneShot); refusal != nil {
-			return refusal
-		}
-	} else if full := s.refuseIfFull(); full != nil {
-		return full
-	}
+	return s.refuseIfFull()
+}
+
+// grantOrWait decides a new request.
+func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
+	elsewhere := s.hasLockElsewhere(s.scratch.requestedLocks)
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)
 	switch {
 	case len(blocked) == 0 && !elsewhere:
-		return s.grantAcquire(&a)
-	case len(blocked) > 0 && cmd.WaitMs == 0:
+		return s.grantAcquire(a)
+	case len(blocked) > 0 && a.cmd.WaitMs == 0:
 		return s.refuseBlocked(blocked)
 	case elsewhere, spansNamespaces(s.scratch.requestedLocks):
-		return s.beginTransaction(&a)
-	case l != nil && l.isRemote && !cmd.ForLockGroup:
+		return s.beginTransaction(a)
+	case a.isOldDirect():
 		return refuseWithoutTransaction()
 	}
-	return s.queueAcquire(&a)
+	return s.queueAcquire(a)
 }
 
 // hasLockElsewhere reports whether one of the requested locks belongs to another group.
@@ -217,7 +232,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		case p != nil && !p.matchesRequest(w):
 			return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
 				"the lease has %v in another mode, or with other permits or another limit; release it first", w.lock))
-		case p != nil && !p.isWaiting() && s.followsOldRule(oldFixedValues) && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
+		case p != nil && !p.isWaiting() && s.changesOldFixedValues(a, p.owner, p.metadata):
 			return refuseOwnerChange(w.lock)
 		case p != nil && p.isWaiting():
 			a.existingRequest = s.mustQueuedRequest(p.arrivalNumber)
@@ -244,85 +259,6 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		}
 	}
 	return nil
-}
-
-// isRetryOfTransaction reports whether an acquire retries a pending transaction that asks for the permits w.
-func (s *State) isRetryOfTransaction(a *acquireContext, w requestedLock) bool {
-	isPrepare := a.transactionID != (TransactionID{})
-	if w.mode != modePermit || a.lease == nil || isPrepare || a.cmd.ForLockGroup || s.followsOldRule(oldRetryChecksLimit) {
-		return false
-	}
-	t := s.overlappingTransaction(a.lease, []requestedLock{w})
-	return t != nil && (a.isRepeat || t.attempts.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) >= 0)
-}
-
-// isRepeatedRequest reports whether an earlier entry of the same request has resized a lock.
-// Another request may have resized it since, and its limit is the later one.
-func (s *State) isRepeatedRequest(a *acquireContext, lock lockName) bool {
-	attempt := attemptIDOf(a.cmd.Attempt)
-	switch p, r := s.lockEntry(a.id, lock), a.existingRequest; {
-	case a.isRepeat:
-		return true
-	case p != nil && !p.isWaiting():
-		return attempt != (AttemptID{}) && p.recipients.indexOfAttempt(attempt) >= 0
-	case r != nil:
-		return r.attempts.indexOfAttempt(attempt) >= 0 || a.transactionID != (TransactionID{}) && r.transactionID == a.transactionID
-	}
-	return false
-}
-
-// resizeLock gives a permit lock another limit. Holders keep their permits. Waiting requests
-// for more permits than the limit are refused, as far as the budget of the entry allows, and
-// else when they are the next in the queue.
-func (s *State) resizeLock(name lockName, limit int32) {
-	if k := s.lockRecord(name); k == nil || k.permitLimit == 0 || k.permitLimit == limit {
-		return // without any holder, the next one sets the limit
-	}
-	l := s.mutableLock(name)
-	isLower := limit < l.permitLimit
-	l.permitLimit = limit
-	s.scheduleRecheck(l)
-	if !isLower {
-		return
-	}
-	var tooLarge []*lockEntry
-	for p := range l.queue.allEntries {
-		if len(tooLarge) == s.remainingReleases() {
-			break
-		}
-		if l.exceedsLimit(p) {
-			tooLarge = append(tooLarge, p)
-		}
-	}
-	for _, p := range tooLarge {
-		s.refuseTooLarge(p)
-	}
-}
-
-// exceedsLimit reports whether a queue entry asks for more permits than the lock has.
-func (l *lockRecord) exceedsLimit(p *lockEntry) bool {
-	return p.mode == modePermit && p.permits > l.permitLimit
-}
-
-func (s *State) refuseTooLarge(p *lockEntry) {
-	s.endRequest(s.mustQueuedRequest(p.arrivalNumber), reasonResized, leasepb.Code_MODE_CONFLICT)
-}
-
-// changesOwnerOrMetadata reports whether an acquire names another owner or other metadata
-// than the existing holder or request of the lease. A repeat may leave them out; the
-// owner of the lease itself counts as left out.
-func (s *State) changesOwnerOrMetadata(a *acquireContext, owner string, metadata []metadataPair) bool {
-	if s.followsOldRule(oldIgnoredValues) {
-		return false
-	}
-	named := a.cmd.Owner != "" && !a.cmd.OwnerOfLease && (a.lease == nil || a.cmd.Owner != a.lease.owner)
-	return named && a.cmd.Owner != owner || len(a.cmd.Metadata) > 0 && !slices.Equal(newMetadataPairs(a.cmd.Metadata), metadata)
-}
-
-func refuseOwnerChange(name lockName) *leasepb.Result {
-	return refuseWith(leasepb.Code_MODE_CONFLICT, fmt.Sprintf(
-		"the lease has %v, or waits for it, with another owner or other metadata; "+
-			"leave them out until all nodes are upgraded", name))
 }
 
 // unavailableLocks returns the requested locks that the lease needs and that cannot be
@@ -426,100 +362,9 @@ func (a *acquireContext) trackedAttempt() trackedAttempt {
 	return w
 }
 
-// joinRequest adds an attempt to a queued request of the same lease, or replaces an
-// earlier send of the attempt. An acquire without a wait is refused, and the queued
-// request stays.
-func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
-	if isPrepare := a.transactionID != (TransactionID{}); isPrepare != a.existingRequest.isPrepare() &&
-		!s.followsOldRule(oldNoRegistration) {
-		return s.refuseBesideTransaction(a)
-	}
-	both := *a.existingRequest
-	if refusal := s.joinPendingAcquire(a, &both.pendingAcquire, both.anchorLock(), true); refusal != nil {
-		return refusal
-	}
-	s.derived.recordBytes += both.sizeBytes() - a.existingRequest.sizeBytes()
-	s.queuedRequests.Set(&both)
-	if both.owner != a.existingRequest.owner || !slices.Equal(both.metadata, a.existingRequest.metadata) {
-		s.updateQueueEntries(&both)
-	}
-	if !a.isRepeat {
-		s.noteNewestRequest(a, both.owner)
-	}
-	return resultQueued(a.lease, a.cmd.Attempt)
-}
-
-// joinPendingAcquire adds the attempt of an acquire to p, a copy of the present record.
-func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor lockName, mustWait bool) *leasepb.Result {
-	w := a.trackedAttempt()
-	i := p.attempts.indexOfAttempt(w.attemptID)
-	switch {
-	case w.waitMillis == 0 && mustWait:
-		return refuseHeld(s.missingLocks())
-	case s.followsOldRule(oldFixedValues) && s.changesOwnerOrMetadata(a, p.owner, p.metadata):
-		return refuseOwnerChange(anchor)
-	case i >= 0 && w.sendCount < p.attempts[i].sendCount: // the process ignores answers to earlier sends
-		return refuseHeld(s.missingLocks())
-	case !sameLocks(p.requestedLocks, s.scratch.requestedLocks):
-		return refuseOtherRequest()
-	case i < 0 && len(p.attempts) >= maxAttemptsPerRequest:
-		return refuseWith(leasepb.Code_QUOTA_EXCEEDED, fmt.Sprintf(
-			"%d requests of the lease wait for these locks already; wait for their answers", maxAttemptsPerRequest))
-	case s.isKeyPendingElsewhere(a, p.attempts):
-		return refuseMismatch()
-	}
-	update := s.updateOfJoiner(a, p)
-	if full := s.refuseIfFull(); full != nil && update.needsRoom(p.owner, p.metadata) {
-		return full
-	}
-	p.applyUpdate(update)
-	if a.transactionID == (TransactionID{}) { // a Prepare has no timer
-		s.startTimer(p.waitTimerFor(anchor, &w))
-	}
-	if i < 0 {
-		p.attempts = slices.Concat(p.attempts, trackedAttempts{w})
-		return nil
-	}
-	replaced := &p.attempts[i]
-	p.attempts = slices.Clone(p.attempts)
-	p.attempts[i] = w
-	s.dropKeyUnlessShared(p.lease, p.attempts, replaced)
-	return nil
-}
-
-func refuseOtherRequest() *leasepb.Result {
-	return refuseWith(leasepb.Code_MODE_CONFLICT,
-		"the lease waits for some of these locks in another request; repeat that one, or release them first")
-}
-
-func (s *State) missingLocks() (missing []lockName) {
-	for _, w := range s.scratch.requestedLocks {
-		if w.needsGrant {
-			missing = append(missing, w.lock)
-		}
-	}
-	return missing
-}
-
-// isKeyPendingElsewhere reports whether the idempotency key of an acquire is pending, but
-// not with the given attempts. The key then came with another body, even if the hashes
-// are equal.
-func (s *State) isKeyPendingElsewhere(a *acquireContext, among trackedAttempts) bool {
-	if a.keyHash == nil {
-		return false
-	}
-	k := a.trackedAttempt().keyRef(a.id)
-	return s.keyRecord(k.homeHash, k.hash) != nil && !slices.Contains(among.distinctKeys(a.id), k)
-}
-
 func resultQueued(l *lease, attempt *leasepb.Attempt) *leasepb.Result {
 	r := resultForLease(l)
 	r.Code = leasepb.Code_QUEUED
 	r.Attempt = attemptIDOf(attempt).attemptMessage(attempt.GetSendCount())
 	return r
-}
-
-// sameLocks reports whether two requests ask for the same locks. Both lists are short.
-func sameLocks(a, b []requestedLock) bool {
-	return len(a) == len(b) && !slices.ContainsFunc(b, func(w requestedLock) bool { return !slices.ContainsFunc(a, w.asksForSame) })
 }

@@ -113,17 +113,11 @@ func (cmd cancel) cancelAttempt(s *State) *leasepb.Result {
 	if cmd.cancelWait(s) {
 		return &leasepb.Result{Cancelled: true}
 	}
-	if s.followsOldRule(oldFinalGrants) {
+	if cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER || cmd.sparesOldGrant(s) {
 		return &leasepb.Result{}
 	}
-	if cmd.Reason == leasepb.CancelReason_CANCEL_WAIT_OVER {
-		return &leasepb.Result{}
-	}
-	// Earlier formats keep the other locks of the grant if the lease waits again for the first one.
-	if p := s.lockEntry(IDFromBytes(cmd.Lease), lockNameOf(cmd.Lock)); p != nil && p.isWaiting() && s.followsOldRule(oldCancelSparesGrant) {
-		return &leasepb.Result{}
-	}
-	if !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash()) && !s.followsOldRule(oldNoNumberedRequests) {
+	hasHomeMoved := !cmd.ForLockGroup && !s.OwnsHash(IDFromBytes(cmd.Lease).HomeHash())
+	if hasHomeMoved && !s.followsOldRule(oldNoNumberedRequests) {
 		return &leasepb.Result{} // the home has moved, and with it the record of later sends (R27)
 	}
 	return s.releaseUndeliveredGrant(cmd.Cancel, cmd.lockNames())

@@ -73,13 +73,6 @@ func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Re
 	return result
 }
 
-// mayHaveKeyAtHome reports whether the acquire of a key that is stored with its locks may have gone to the home of
-// its lease instead, as those of leases from before RegistrationFormat can.
-func (s *State) mayHaveKeyAtHome(k *keyRecord) bool {
-	l := s.leaseRecord(k.lease)
-	return k.homeHash != k.lease.HomeHash() && (l == nil || !l.keysAreWithLocks)
-}
-
 // voidKey stores a key as withdrawn. It lasts for the acquire's wait longer than other keys, because a node that has
 // lost its leader sends the acquire again for that long.
 func (s *State) voidKey(k keyRecord, waitMillis int64) {

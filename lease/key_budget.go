@@ -100,10 +100,7 @@ func (s *State) isFullOfKeys() bool {
 // pass, because only their outcome shows whether they need placeUnreservedKey.
 func (s *State) refuseNewKey(rule replayRule, isWithdrawal bool) *leasepb.Result {
 	if s.followsOldRule(oldKeysAmongLocks) {
-		if s.keyRecords.Len() >= maxRememberedKeys {
-			return refuseFullKeyTable()
-		}
-		return nil
+		return s.refuseKeyAmongLocks()
 	}
 	if rule == replayAlways || isWithdrawal || !s.isFullOfKeys() {
 		return nil

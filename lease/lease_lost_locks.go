@@ -24,8 +24,10 @@ func (s *State) noteLostLock(l *lease, lost lostLock) {
 	if slices.Contains(l.lostLocks, lost) || s.followsOldRule(oldUnreportedLosses) {
 		return
 	}
-	if !s.followsOldRule(oldLateLossWins) && l.lostToken(lost.lock) > lost.token {
-		return // a late note must not hide a later loss from ForgetLostLocks
+	// A late note must not hide a later loss from ForgetLostLocks.
+	isLate := l.lostToken(lost.lock) > lost.token
+	if isLate && !s.followsOldRule(oldLateLossWins) {
+		return
 	}
 	s.forgetLostLock(l, lost.lock, math.MaxUint64)
 	kept := l.lostLocks[max(0, len(l.lostLocks)+1-maxLostLocks):]

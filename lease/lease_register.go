@@ -151,39 +151,6 @@ func refuseEndedOrFenced(l *lease) *leasepb.Result {
 	return nil
 }
 
-// hasKeyAtHome reports whether an acquire from before RegistrationFormat has stored a key with the home of a lease.
-// Its retry must go there, or it would take effect a second time (R8).
-func (s *State) hasKeyAtHome(l *lease, key *leasepb.IdempotencyKey) bool {
-	if key == nil || l.keysAreWithLocks {
-		return false
-	}
-	hash, _ := s.keyHashes(l.id.HomeHash(), key)
-	return s.keyRecord(l.id.HomeHash(), hash) != nil
-}
-
-// refuseNewKeyAtHome refuses an acquire without ForLockGroup whose key belongs with its locks, where another try may
-// have stored it (R8). It comes from a node that has not learned of RegistrationFormat yet, or it was sent home to a
-// key or a transaction that is gone. The refusal has no ticket, because only the group of the locks issues them.
-//
-// A key is first stored with the locks only after an entry of RegistrationFormat in the home group: Register, or the
-// acquire itself. So it does not matter which of the two groups raises its format first.
-func (s *State) refuseNewKeyAtHome(cmd *leasepb.Acquire) *leasepb.Result {
-	entry := s.scratch.command
-	isFromNode := entry.Format >= OldestFormat
-	if s.followsOldRule(oldNoRegistration) || entry.Key == nil || !isFromNode || !IsForOneNamespace(cmd) {
-		return nil
-	}
-	l := s.liveLease(IDFromBytes(cmd.Lease))
-	if refuseEndedOrFenced(l) != nil || HashNamespace(cmd.Locks[0].Namespace) == l.id.HomeHash() {
-		return nil
-	}
-	wasSentHome := entry.Format >= RegistrationFormat && !l.keysAreWithLocks
-	if wasSentHome && s.overlappingTransaction(l, convertAll(cmd.Locks, newRequestedLock)) != nil {
-		return nil // see refuseBesideTransaction
-	}
-	return refuseWith(leasepb.Code_NEEDS_REGISTRATION, "the group of the locks stores the idempotency key")
-}
-
 // scopedKey returns the key under which an acquire is stored. A key belongs to the home namespace of the lease. If it
 // is stored with another namespace, it must not meet the same key of a lease from a third one.
 func (cmd acquire) scopedKey(key *leasepb.IdempotencyKey) *leasepb.IdempotencyKey {
@@ -216,11 +183,8 @@ func IsForOneNamespace(cmd *leasepb.Acquire) bool {
 
 // acquireInLockGroup applies a new acquire with ForLockGroup.
 func (s *State) acquireInLockGroup(cmd *leasepb.Acquire) *leasepb.Result {
-	id, namespace, key := IDFromBytes(cmd.Lease), cmd.Locks[0].Namespace, s.scratch.command.GetKey()
+	id, namespace := IDFromBytes(cmd.Lease), cmd.Locks[0].Namespace
 	if s.OwnsHash(id.HomeHash()) {
-		if l := s.liveLease(id); l != nil && s.hasKeyAtHome(l, key) {
-			return refuseWithoutTransaction()
-		}
 		return s.applyAcquire(cmd, id, false)
 	}
 	s.registerRemoteLease(id, namespace, cmd.Registration)
@@ -228,8 +192,8 @@ func (s *State) acquireInLockGroup(cmd *leasepb.Acquire) *leasepb.Result {
 	if l == nil || !l.isRegistered || !l.listsNamespace(namespace) {
 		return s.refuseUnregistered()
 	}
-	if key != nil && !l.keysAreWithLocks && cmd.Registration == nil {
-		return s.refuseUnregistered() // Register looks for the key at home
+	if s.mustLookForOldKey(l, cmd) {
+		return s.refuseUnregistered()
 	}
 	if cmd.Supersede && cmd.Registration == nil {
 		return s.refuseUnregistered() // Register refuses a lease that has ended, before it cancels anything (R33)

@@ -1,9 +1,6 @@
 package lease
 
 import (
-	"cmp"
-	"slices"
-
 	"lockd/lease/leasepb"
 )
 
@@ -79,92 +76,10 @@ func (s *State) removeUnusedRemoteLease(id ID) {
 	}
 }
 
-// A remote lease that stays idle lets its group grant locks alone, without a transaction. The record
-// proves that the home group lists the namespace: when the lease ends, the home group has the record
-// removed before it forgets the lease (R22). So no lock is granted here that would never be released.
-
-// acquireForRemoteLease grants locks of one namespace to a lease with its home in another group, or
-// refuses. If only a transaction can tell, the result is NEEDS_TRANSACTION.
-func (s *State) acquireForRemoteLease(cmd *leasepb.Acquire) *leasepb.Result {
-	id := IDFromBytes(cmd.Lease)
-	if l := s.liveLease(id); l == nil || !l.staysIdle ||
-		!l.remoteNamespaces.isOpenUnder(cmd.Locks[0].Namespace, cmd.LockGroupDecision) {
-		return refuseWithoutTransaction()
-	}
-	update := s.updateOfAcquire(cmd)
-	for _, r := range cmd.Locks {
-		name := lockName{namespace: r.Namespace, lock: r.Lock}
-		p, k := s.lockEntry(id, name), s.lockRecord(name)
-		if r.Resize || p != nil && p.isWaiting() || k != nil && k.intent != nil {
-			return refuseWithoutTransaction()
-		}
-		// Only the home group can tell a late duplicate from a new update (R28).
-		if p != nil && update.changes(p.owner, p.metadata) {
-			return refuseWithoutTransaction()
-		}
-	}
-	return s.applyAcquire(cmd, id, false)
-}
-
-func refuseWithoutTransaction() *leasepb.Result {
-	return refuseWith(leasepb.Code_NEEDS_TRANSACTION, "only the home group of the lease can grant the locks")
-}
-
-// AddressToLockGroup changes an acquire for locks of one namespace in another group, so that this
-// group can grant them alone. It returns false if the acquire needs a transaction.
-//
-// Deprecated: Set ForLockGroup, and register the lease with RegisterCommand.
-func (s *State) AddressToLockGroup(cmd *leasepb.Acquire) bool {
-	l := s.liveLease(IDFromBytes(cmd.Lease))
-	if l == nil || l.isRemote || l.isOneShot || l.isFenced || l.hasLostLockIn(cmd.Locks[0].Namespace) {
-		return false
-	}
-	listed, found := l.remoteNamespaces.get(cmd.Locks[0].Namespace)
-	if !found || s.keyRecord(l.id.HomeHash(), attemptIDOf(cmd.Attempt).sessionKey()) != nil { // it was sent again or cancelled (R27)
-		return false
-	}
-	for t := range s.pendingTransactionsOf(l) {
-		if t.includesNamespace(cmd.Locks[0].Namespace) {
-			return false
-		}
-	}
-	cmd.NamesOwner = namesOwner(cmd)
-	cmd.LockGroupDecision, cmd.Owner = listed.decisionNumber, cmp.Or(cmd.Owner, l.owner)
-	cmd.OwnerOfLease = cmd.Owner == l.owner
-	return true
-}
-
-// CompleteResult adds what the home group knows about the lease to the result of an acquire that
-// AddressToLockGroup has changed. If the lease has ended, the result is LEASE_NOT_FOUND: its locks in
-// the other group are being released. If it has lost a lock meanwhile, only a transaction can remove
-// that from the list of lost locks (R24).
-//
-// Deprecated: Use ConfirmLease and ConfirmedResult.
-func (s *State) CompleteResult(of ID, r *leasepb.Result) *leasepb.Result {
-	l := s.liveLease(of)
-	switch {
-	case r.Code != leasepb.Code_OK:
-		return r
-	case l == nil:
-		return refuseLeaseNotFound()
-	case l.hasLostLockIn(r.Grants[0].Namespace):
-		return refuseWith(leasepb.Code_NEEDS_TRANSACTION, "the lease has lost a lock")
-	}
-	whole := resultForLease(l)
-	whole.Grants, whole.Repeated = r.Grants, r.Repeated
-	return whole
-}
-
 // mayStayIdle reports whether a remote lease for this lease may stay idle. A one-shot lease ends with
 // its last lock, so its home group must hear of that at once.
 func (s *State) mayStayIdle(l *lease) bool {
 	return l.staysIdle || !l.isRemote && !l.isOneShot && !s.followsOldRule(oldNoIdleLeases)
-}
-
-// hasLostLockIn reports whether a lock of a namespace was taken from the lease by force. When the lease
-// gets it again, the commit of a transaction removes it from the list of lost locks (R24).
-func (l *lease) hasLostLockIn(namespace string) bool {
-	return slices.ContainsFunc(l.lostLocks, func(o lostLock) bool { return o.lock.namespace == namespace })
 }
 
 // ListsNamespace reports whether the end of a lease with its home here reaches its locks in a
@@ -175,37 +90,6 @@ func (s *State) ListsNamespace(id ID, namespace string) bool {
 	}
 	l := s.leaseRecord(id)
 	return l != nil && !l.isRemote && l.listsNamespace(namespace)
-}
-
-// closeRemoteNamespace makes later acquires without a transaction fail if they were sent before this
-// entry was.
-func (s *State) closeRemoteNamespace(id ID, namespace string) {
-	l := s.liveLease(id)
-	if l == nil || !l.staysIdle {
-		return
-	}
-	if f, found := l.remoteNamespaces.get(namespace); found && !f.isClosed {
-		f.isClosed = true
-		l = s.mutableLease(l)
-		l.remoteNamespaces = l.remoteNamespaces.with(f)
-	}
-}
-
-// removeIdleLeases removes the records of remote leases that have no locks in a namespace. The home
-// groups then remove the namespaces from their lists (R11).
-type removeIdleLeases struct{ *leasepb.RemoveIdleLeases }
-
-func (cmd removeIdleLeases) validate() string {
-	return validateLeaseIDs(cmd.GetLeases(), (*leasepb.EmptyRemoteLease).GetLease)
-}
-
-func (removeIdleLeases) isLeaderOnly() bool { return true }
-
-func (cmd removeIdleLeases) apply(s *State) *leasepb.Result {
-	for _, idle := range cmd.GetLeases() {
-		s.removeIdleNamespace(s.leaseRecord(IDFromBytes(idle.Lease)), idle.Namespace)
-	}
-	return &leasepb.Result{}
 }
 
 func (s *State) removeIdleNamespace(l *lease, namespace string) {

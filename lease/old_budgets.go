@@ -11,3 +11,11 @@ func (s *State) groupFullCode() leasepb.Code {
 	}
 	return leasepb.Code_GROUP_FULL
 }
+
+// refuseKeyAmongLocks is refuseNewKey under oldKeysAmongLocks.
+func (s *State) refuseKeyAmongLocks() *leasepb.Result {
+	if s.keyRecords.Len() >= maxRememberedKeys {
+		return refuseFullKeyTable()
+	}
+	return nil
+}

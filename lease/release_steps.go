@@ -91,17 +91,6 @@ func (s *State) applyReleaseStep(key *leasepb.IdempotencyKey, cmd release) *leas
 	return s.applyWithKey(key, cmd)
 }
 
-// hasKeyWithoutSteps reports whether a release without steps has stored the key here, as all releases did before
-// ReleaseStepsFormat. Its retry must look for the outcomes where that release has left them.
-func (s *State) hasKeyWithoutSteps(hash KeyHash, cmd release) bool {
-	isStoredAt := func(homeHash uint64) bool {
-		k := s.keyRecord(homeHash, hash)
-		return k != nil && k.releaseNumber == 0
-	}
-	return isStoredAt(IDFromBytes(cmd.Lease).HomeHash()) ||
-		slices.ContainsFunc(cmd.Locks, func(r *leasepb.ReleaseRef) bool { return isStoredAt(HashNamespace(r.Namespace)) })
-}
-
 // rememberAgain restarts the retention of a step's record. If an earlier copy of the request failed halfway, the
 // current copy is the first to succeed, and all records must last for KeyRetention after that.
 func (s *State) rememberAgain(k *keyRecord) {

@@ -355,17 +355,6 @@ func (s *State) isKeyOfOther(k *keyRecord, a AttemptID) bool {
 	return k.attemptID != (AttemptID{}) && k.attemptID != a && !s.followsOldRule(oldKeyRecords)
 }
 
-// keyHashes returns the hashes by which the key and the body are recognized.
-func (s *State) keyHashes(home uint64, k *leasepb.IdempotencyKey) (hash, body KeyHash) {
-	hash, body = KeyHash(k.Hash), KeyHash(k.BodyHash)
-	// Hash and BodyHash cover the exact text of the request. A key that format 1 stored under them is still found by
-	// them, or a retry after the upgrade would be granted a second time.
-	if len(k.CanonicalHash) == 0 || s.keyRecord(home, hash) != nil || s.followsOldRule(oldSpelledKeys) {
-		return hash, body
-	}
-	return KeyHash(k.CanonicalHash), KeyHash(k.CanonicalBodyHash)
-}
-
 // applyAndRemember applies a command with a new key. It stores the key if the command
 // succeeds or waits.
 func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {

@@ -83,15 +83,3 @@ func (l *shardLeader) followLoweredPromise(id lease.ID) {
 		l.timers.leaseTimers.checkEarlier(tm, l.timers.leaseTimers.nextCheck(tm))
 	}
 }
-
-// clearEndedPromise removes a promise that is over from the log of a group that cannot count it down yet, because its
-// cluster still has nodes of an earlier release. It follows a keepalive. It must not follow a change of the TTL: its
-// entry would have the new TTL without the new promise, and could commit alone.
-func (l *shardLeader) clearEndedPromise(now time.Duration, id lease.ID) {
-	if l.shard.State.Format() >= lease.PromiseFormat {
-		return
-	}
-	if tm := l.timers.leaseTimers.timersByID[id]; tm != nil && tm.promisedUntil > 0 && now >= tm.promisedUntil && !tm.isTTLChanging {
-		l.proposeTTL(tm, tm.fullDuration, 0, func(error) {}) // a later keepalive tries again
-	}
-}

@@ -72,8 +72,7 @@ func (q *waitingRequests) callerGone(command []byte, r *leasepb.Result, isClosed
 	}
 	g := newAnsweredGrant(attemptID(op.Attempt), op.Attempt.GetSendCount(), r, d)
 	if cancel := q.cancelOfGrant(&g); cancel != nil {
-		// No group has a record of a direct acquire. Its holders know their recipients.
-		cancel.GetCancel().ForLockGroup = op.LockGroupDecision != 0
+		cancel.GetCancel().ForLockGroup = isOldDirect(op)
 		q.grace.takeBackAfter(*d, g.attempt, cancel, q.leader.now)
 	}
 }

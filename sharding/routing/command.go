@@ -63,10 +63,8 @@ func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command
 	case cmd.GetCancel() != nil:
 	case c.Topology().ClusterFormat >= lease.SessionFormat:
 		cmd.Format, cmd.Request = max(cmd.Format, lease.SessionFormat), j.attempt
-	case !j.hasClientKey: // nodes of v0.2.0 remember only commands with a key
-		var key lease.KeyHash
-		MustReadRandom(c.RandomSource, key[:])
-		cmd.Key = &leasepb.IdempotencyKey{Hash: key[:], BodyHash: key[:]}
+	case !j.hasClientKey:
+		cmd.Key = c.newKeyForOldNodes()
 	}
 	if j.acquire != nil {
 		j.waitEnd += time.Duration(j.acquire.WaitMs) * time.Millisecond

@@ -119,13 +119,6 @@ func TransferLeadership(g GroupClient, to consensus.NodeID) error {
 	return nil
 }
 
-// Values of shardpb.ChangeMember.Kind, with which v0.2.0 asks for the change of one node.
-const (
-	addLearnerKind = iota + 1
-	promoteKind
-	removeKind
-)
-
 // EncodeMemberChange returns the request for a change. basedOn is the index of the members
 // from which the change was derived.
 func EncodeMemberChange(c consensus.MemberChange, basedOn uint64) *shardpb.ChangeMember {
@@ -136,16 +129,7 @@ func EncodeMemberChange(c consensus.MemberChange, basedOn uint64) *shardpb.Chang
 // is unknown.
 func DecodeMemberChange(q *shardpb.ChangeMember) consensus.MemberChange {
 	c := consensus.MemberChange{AddLearners: convertIDs[consensus.ReplicaID](q.AddLearners), Promote: NodeIDs(q.Promote), Remove: NodeIDs(q.Remove)}
-	node := consensus.NodeID(q.Node)
-	switch q.Kind {
-	case addLearnerKind:
-		c.AddLearners = append(c.AddLearners, consensus.ReplicaID(node))
-	case promoteKind:
-		c.Promote = append(c.Promote, node)
-	case removeKind:
-		c.Remove = append(c.Remove, node)
-	}
-	return c
+	return withOldMemberChange(c, q)
 }
 
 // NodeNumbers converts the ids of nodes or replicas for a message.

@@ -1,0 +1,123 @@
+package lease
+
+import (
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// forceRelease releases a lock for all its holders, or only for that with the given
+// token. The leases live on, except one-shot leases without other locks. If a holder is a
+// remote lease, its home group must first note the loss (R24).
+type forceRelease struct{ *leasepb.ForceRelease }
+
+func (cmd forceRelease) validate() string {
+	if !isValidLockRef(cmd.GetLock()) || !isValidDelay(cmd.GetLockDelayMs()) {
+		return "malformed lock or lock-delay"
+	}
+	return ""
+}
+
+func (cmd forceRelease) ownership(s *State) ownership {
+	return s.ownershipOfNamespace(cmd.Lock.Namespace)
+}
+
+func (cmd forceRelease) newKeyRecord() keyRecord {
+	return keyRecord{replayRule: replayAlways, homeHash: HashNamespace(cmd.Lock.Namespace)}
+}
+
+func (cmd forceRelease) apply(s *State) *leasepb.Result {
+	result := cmd.releaseHolders(s)
+	if !s.followsOldRule(oldNoBarrier) {
+		s.updateBarrier(cmd.ForceRelease, result)
+	}
+	return result
+}
+
+// dependsOnIntent reports whether the outcome of an intent's transaction can change what the release finds (R4).
+func (cmd forceRelease) dependsOnIntent(s *State, x *intent) bool {
+	return x != nil && (cmd.Token == 0 || cmd.Token == x.token || s.followsOldRule(oldNoBarrier))
+}
+
+func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
+	var holders entryList
+	if k := s.lockRecord(lockNameOf(cmd.Lock)); k != nil {
+		if cmd.dependsOnIntent(s, k.intent) {
+			t := s.transaction(k.intent.transactionID)
+			if t == nil {
+				return refuseReserved(k.intent)
+			}
+			l := s.mustMutableLease(t.lease)
+			s.withdrawTransaction(l, t)
+			s.removeUnusedOneShot(l)
+			k = s.lockRecord(lockNameOf(cmd.Lock))
+		}
+		holders = k.holders
+	}
+	more := false
+	if cmd.Token != 0 {
+		p := holders.entryWithNumber(cmd.Token)
+		if p == nil {
+			return refuseWith(leasepb.Code_NOT_HOLDER, "nobody holds the lock under this token")
+		}
+		s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+	} else {
+		room := s.remainingReleases()
+		for p := range holders.allEntries {
+			if cmd.LastToken != 0 && p.token > cmd.LastToken {
+				break // granted after the first entry of this release
+			}
+			if more = len(s.scratch.releasedEntries) >= room; more {
+				break
+			}
+			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
+		}
+	}
+	if unnoted := s.unnotedLosses(cmd.ForceRelease); len(unnoted) > 0 {
+		// This entry releases no lock, so it sets no LastToken: the release takes effect later, and
+		// also for the holders that come until then (S6).
+		entries := s.scratch.releasedEntries
+		s.scratch.releasedEntries = entries[:0]
+		return &leasepb.Result{More: true, LastToken: cmd.LastToken, UnnotedLosses: unnoted, NotedToken: entries[len(entries)-1].token}
+	}
+	last := cmd.LastToken
+	if more && last == 0 {
+		last = holders.lastEntry().token
+	}
+	for _, p := range s.scratch.releasedEntries {
+		l := s.mustMutableLease(p.lease)
+		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
+		if !l.isRemote { // otherwise its home group has extended the delay of the command
+			how.lockDelayMillis = s.forcedDelay(l, how.lockDelayMillis)
+			s.noteLostLock(l, lostLock{lock: p.lock, token: p.token, reason: cmd.Reason})
+		}
+		s.removeHolder(l, p, how)
+		s.removeUnusedOneShot(l)
+	}
+	result := resultReleased(s.scratch.releasedEntries)
+	if more {
+		result.More, result.LastToken = true, last
+	} else if cmd.Token == 0 && cmd.LockDelayMs != nil && *cmd.LockDelayMs == 0 {
+		s.endLockDelays(lockNameOf(cmd.Lock))
+	}
+	return result
+}
+
+// unnotedLosses returns the locks that a forced release is about to take, if the home groups of some
+// of the leases do not know it yet. Leases with their home here are named too: a move can take their
+// home away before the locks are released.
+func (s *State) unnotedLosses(cmd *leasepb.ForceRelease) (losses []*leasepb.LostLock) {
+	if s.followsOldRule(oldUnreportedLosses) {
+		return nil
+	}
+	isUnnoted := func(p *lockEntry) bool { return p.token > cmd.NotedToken }
+	if !slices.ContainsFunc(s.scratch.releasedEntries, func(p *lockEntry) bool { return isUnnoted(p) && s.leaseRecord(p.lease).isRemote }) {
+		return nil
+	}
+	for _, p := range s.scratch.releasedEntries {
+		if isUnnoted(p) {
+			losses = append(losses, (&lostLock{lock: p.lock, token: p.token, reason: cmd.Reason}).message(p.lease))
+		}
+	}
+	return losses
+}
