@@ -86,9 +86,9 @@ func (cmd cancel) cancelNumbered(s *State, k keyRecord) *leasepb.Result {
 	}
 	own := cancel{proto.CloneOf(cmd.Cancel)}
 	own.Lease = k.lease[:] // each send of a one-shot acquire names another lease
-	if k.isPending {
+	if s.actionFor(onCancel, k.state) == endWait {
 		own.cancelWait(s)
-		if left := s.keyRecord(k.homeHash, k.hash); left != nil && left.isPending {
+		if left := s.keyRecord(k.homeHash, k.hash); left != nil && left.isPending() {
 			return &leasepb.Result{} // the command names other locks
 		}
 	}

@@ -150,7 +150,7 @@ func (s *State) newKeyRef(k *keyRecord) *leasepb.RememberedKeyRef {
 // noteReplay records that a retry is answered from the record of a key. Its client may rely on the grant
 // from now on, although a Cancel of that grant may be in the log already.
 func (s *State) noteReplay(k *keyRecord) {
-	if k.isPending || k.wasReplayed || k.replayRule != replayWhileHeld || s.followsOldRule(oldKeyedGrantsStay) {
+	if k.isPending() || k.wasReplayed || k.replayRule != replayWhileHeld || s.followsOldRule(oldKeyedGrantsStay) {
 		return
 	}
 	replayed := *k
@@ -163,7 +163,10 @@ func (s *State) noteReplay(k *keyRecord) {
 func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
 	ref := cmd.UnclaimedKey
 	k := s.keyRecord(ref.HomeHash, KeyHash(ref.Hash))
-	if k == nil || k.isPending || k.isVoid || k.isNumbered() || k.replayRule != replayWhileHeld || k.index != ref.Index {
+	if s.actionFor(onUnclaimed, stateOfKey(k)) != takeBackGrant {
+		return &leasepb.Result{}
+	}
+	if k.isNumbered() || k.replayRule != replayWhileHeld || k.index != ref.Index {
 		return &leasepb.Result{}
 	}
 	if k.wasReplayed || !s.canTakeBackInOneEntry(k) {

@@ -138,15 +138,10 @@ func (s *State) noteStart(k *keyRecord, op operation, result *leasepb.Result) {
 
 // noteLongerWait keeps the pending key of a superseding acquire for as long as a retry with a longer wait may be sent.
 func (s *State) noteLongerWait(k *keyRecord, waitMillis int64) {
-	if k.isPending && waitMillis > k.waitMillis {
+	if k.isPending() && waitMillis > k.waitMillis {
 		k.waitMillis = waitMillis
 		s.setKeyRecord(k)
 	}
-}
-
-// hasLapsed reports whether the record is that of a superseding acquire which neither waits nor has a grant.
-func (k *keyRecord) hasLapsed() bool {
-	return k.startNumber != 0 && !k.isPending && len(k.lockEntries) == 0
 }
 
 // lapseKey replaces the record of a superseding acquire that has ended without a grant, or whose grant is undone.
@@ -154,8 +149,11 @@ func (s *State) lapseKey(k keyRecord) {
 	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
 		s.deleteKeyRecord(old)
 	}
-	k.isPending, k.isRepeated, k.wasReplayed, k.lockEntries = false, false, false, nil
-	k.isVoid = k.isNumbered() // for an Idempotency-Key, it would mean a withdrawal
+	k.isRepeated, k.wasReplayed, k.lockEntries = false, false, nil
+	k.state = keyLapsed
+	if k.isNumbered() {
+		k.state = keyVoid
+	}
 	s.rememberKey(&k)
 }
 

@@ -9,7 +9,7 @@ import (
 
 // A client withdraws an acquire by sending it again, with the same idempotency key and with Acquire.Withdrawal (R30).
 // The withdrawal is routed like its acquire, so both meet in the log that stores the key, in either order. It leaves a
-// void key, which refuses the copies of the acquire that are still on their way.
+// withdrawn key, which refuses the copies of the acquire that are still on their way.
 
 // WithdrawalFormat is the first format with withdrawals.
 const WithdrawalFormat = 6
@@ -42,20 +42,19 @@ func refuseWithdrawn() *leasepb.Result {
 
 // withdrawKey applies a withdrawal. k is the stored record of its key, or a new one. If the result has More, the leader
 // must first take back its Grants in other groups.
-func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Result {
+func (s *State) withdrawKey(cmd acquire, k keyRecord) *leasepb.Result {
 	if s.followsOldRule(oldNoWithdrawals) {
 		return refuseWith(leasepb.Code_INVALID, "the group's format has no withdrawals")
 	}
 	result := refuseWithdrawn()
-	switch {
-	case !isStored: // the acquire was refused, or has not arrived yet
+	switch s.actionFor(onWithdrawal, k.state) {
+	case forestallAcquire: // the acquire was refused, or has not arrived yet
 		if full := s.placeUnreservedKey(&k); full != nil {
 			return full
 		}
-	case k.isPending:
+	case endWait:
 		s.cancelAttemptsOfKey(cmd, &k)
-	default:
-		// A void key keeps its grant, so that a retry completes what a lost leader has left undone in other groups.
+	case takeBackGrant:
 		taken := s.takeBackKeyedGrant(&k, leasepb.CancelReason_CANCEL_CLIENT_GONE)
 		if taken.Code != leasepb.Code_OK {
 			return taken
@@ -64,22 +63,22 @@ func (s *State) withdrawKey(cmd acquire, k keyRecord, isStored bool) *leasepb.Re
 			result.More, result.Lease, result.Attempt, result.Grants = true, k.lease[:], taken.Attempt, taken.Grants
 		}
 	}
-	if !k.isVoid {
-		s.voidKey(k, cmd.Withdrawal.WaitMs)
+	if k.state != keyWithdrawn {
+		s.markWithdrawn(k, cmd.Withdrawal.WaitMs)
 	}
-	if !k.isPending && len(k.lockEntries) == 0 && s.mayHaveKeyAtHome(&k) {
+	if !k.isPending() && len(k.lockEntries) == 0 && s.mayHaveKeyAtHome(&k) {
 		return refuseWithoutTransaction() // the withdrawal continues at home
 	}
 	return result
 }
 
-// voidKey stores a key as withdrawn. It lasts for the acquire's wait longer than other keys, because a node that has
+// markWithdrawn stores a key as withdrawn. It lasts for the acquire's wait longer than other keys, because a node that has
 // lost its leader sends the acquire again for that long.
-func (s *State) voidKey(k keyRecord, waitMillis int64) {
+func (s *State) markWithdrawn(k keyRecord, waitMillis int64) {
 	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
 		s.deleteKeyRecord(old)
 	}
-	k.isVoid, k.isPending = true, false
+	k.state = keyWithdrawn
 	k.waitMillis = max(k.waitMillis, waitMillis) // the sends of a superseding acquire may differ in their waits
 	s.rememberKey(&k)
 }

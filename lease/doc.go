@@ -7,6 +7,42 @@
 // (Outcome.Timers) to its caller. The group's leader measures them, and proposes the
 // entries that end a lease, a wait, a lock-delay, an idempotency key or the record of a lane.
 //
+// # Records
+//
+// Only Apply and a restore (restore.go) change records. A Snapshot shares them with the State, so a record is either
+// copied by the function named here before it is changed, or replaced as a whole.
+//
+//	record         file              changed through  on behalf of
+//	lease          lease.go          mutableLease     its client; the leader's Expire; its home group, if remote
+//	lockRecord     lock.go           mutableLock      whatever changes its entries, intent or lock-delays
+//	lockEntry      lock_entry.go     replacement      acquires, releases, Cancel, the end of its lease
+//	queuedRequest  acquire_queue.go  replacement      acquires that wait or join, Cancel, the grant
+//	lockDelay      lock_delay.go     replacement      the end of a holder; the leader's EndLockDelay
+//	transaction    txn.go            replacement      a multi-lock; the coordinator's Decide and Finished
+//	intent         txn_prepare.go    replacement      the coordinator's Prepare and Finish
+//	endedLease     lease_end.go      replacement      the end of a lease, until other groups have dropped it
+//	keyRecord      key_record.go     setKeyRecord     the events in key_states.go
+//	laneRecord     lane.go           replacement      batches; the leader's ForgetLanes
+//
+// The indexes and totals in state_derived.go follow from the records, and are rebuilt from a snapshot.
+//
+// # The way of a command
+//
+//  1. State.Apply (state.go) raises the group's format if the command names a newer one.
+//  2. applyOperation validates the operation (command.go), and checks its term and that the group owns its namespaces.
+//  3. A command with a key or a number looks up its record (session.go). A retry usually ends here.
+//  4. The operation's apply method changes the records: see applyAcquire (acquire.go) and releaseLocks
+//     (lock_release.go). It notes which locks may have become available.
+//  5. endEntry grants those locks to their queues, within the entry's budget (budget.go).
+//  6. The Outcome has the result, the events, the timers, and the results of requests that waited.
+//
+// # Earlier releases
+//
+// To read the current rules, skip the files named old_*.go, and take each followsOldRule as false. old_formats.go says
+// how to change a rule.
+//
+// # Invariants
+//
 // State keeps these rules, and Check verifies them:
 //  1. a lock is granted only if its mode and limit allow one more holder;
 //  2. every holder and queue entry belongs to an existing lease, and a lease has at most

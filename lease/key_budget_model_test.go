@@ -77,14 +77,14 @@ func TestKeyTableKeepsEveryField(t *testing.T) {
 	name := lockName{namespace: "jobs", lock: "x"}
 	k := &keyRecord{
 		hash: KeyHash{1}, bodyHash: KeyHash{2}, homeHash: 3, replayRule: replayAlways, lease: ID{4},
-		attemptID: AttemptID{Boot: 5, Number: 6}, isPending: true, index: 7, remainingMillis: 8,
+		attemptID: AttemptID{Boot: 5, Number: 6}, state: keyVoid, index: 7, remainingMillis: 8,
 		lockEntries: []*lockEntry{{lease: ID{4}, lock: name}, {
 			lease: ID{9}, mode: modePermit, permits: 10, permitLimit: 11, lock: name, owner: "ann", token: 12,
 			grantedAtMillis: -13, metadata: []metadataPair{{key: "k", value: "v"}},
 		}},
-		notHeldLocks: []lockName{name}, cancelled: true, isUnfinished: true, lastToken: 14,
+		notHeldLocks: []lockName{name}, cancelled: true, lastToken: 14,
 		remoteNamespaces: []string{"far"}, releaseNumber: 15, isRepeated: true, wasReplayed: true, isInSpare: true,
-		omitsNotHeld: true, sendCount: 16, waitMillis: 17, isVoid: true,
+		omitsNotHeld: true, sendCount: 16, waitMillis: 17,
 		startNumber: 18, successor: &successor{lease: ID{19}, owner: "bob"},
 	}
 	for field, value := range reflect.ValueOf(*k).Fields() {

@@ -88,7 +88,7 @@ func TestR8FullTableAllowsARelease(t *testing.T) {
 	for n := range maxRememberedKeys {
 		var hash KeyHash
 		binary.BigEndian.PutUint64(hash[:], uint64(n))
-		s.keyRecords.Load(&keyRecord{hash: hash, replayRule: replayAlways, index: 1})
+		s.keyRecords.Load(&keyRecord{hash: hash, state: keyDone, replayRule: replayAlways, index: 1})
 	}
 	if r := (smallGroup{State: s}).apply("release", releaseCommand(id, "x")); r.Code != leasepb.Code_OK {
 		t.Errorf("the release gets %v", r)

@@ -122,8 +122,8 @@ func (t *keyTable) addAll(from *keyTable) {
 // keySummary is what timers and their entries need to know of a record.
 type keySummary struct {
 	keyRef
-	isPending bool
-	index     uint64
+	state keyState
+	index uint64
 	// extraMillis is how much longer than KeyRetention the record is kept.
 	extraMillis, remainingMillis int64
 }
@@ -132,7 +132,7 @@ type keySummary struct {
 const maxPackedSummary = 64
 
 func (k *keySummary) code(c *snapshotCodec) {
-	c.codeFlags(&k.isPending)
+	codeNumber(c, &k.state)
 	codeNumber(c, &k.index)
 	codeNumber(c, &k.extraMillis)
 	codeNumber(c, &k.remainingMillis)
@@ -177,7 +177,7 @@ func (p packedKey) unpack(c *snapshotCodec) *keyRecord {
 	summary.code(c)
 	k := &keyRecord{
 		homeHash: p.homeHash, hash: p.hash,
-		isPending: summary.isPending, index: summary.index, remainingMillis: summary.remainingMillis,
+		state: summary.state, index: summary.index, remainingMillis: summary.remainingMillis,
 	}
 	if k.codePacked(c); c.err != nil {
 		panic("lease: unpack idempotency key: " + c.err.Error())
@@ -189,9 +189,7 @@ func (p packedKey) unpack(c *snapshotCodec) *keyRecord {
 func (k *keyRecord) codePacked(c *snapshotCodec) {
 	hasRareFields := k.lastToken != 0 || k.releaseNumber != 0 || k.sendCount != 0 || k.waitMillis != 0 ||
 		len(k.notHeldLocks) > 0 || len(k.remoteNamespaces) > 0 || k.startNumber != 0
-	c.codeFlags(
-		&k.cancelled, &k.isUnfinished, &k.isVoid, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &hasRareFields,
-	)
+	c.codeFlags(&k.cancelled, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &hasRareFields)
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.bodyHash[:])
 	c.codeBytes(k.lease[:])

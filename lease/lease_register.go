@@ -287,7 +287,7 @@ func (cmd cancel) recordInLockGroup(s *State) (k keyRecord, found bool) {
 		return k, false
 	case known == nil:
 		return k, isOfServingNode
-	case known.isVoid && known.sendCount < cmd.Attempt.SendCount && !isOfServingNode:
+	case known.state == keyVoid && known.sendCount < cmd.Attempt.SendCount && !isOfServingNode:
 		return k, false // the acquire was refused here, and a later send went to the home of the lease
 	case known.isNumbered() && known.replayRule == replayWhileHeld:
 		return *known, isOfServingNode || k.homeHash != k.lease.HomeHash()

@@ -260,7 +260,7 @@ func (c *moveSplit) moveHomeRecords() {
 	}
 	from.keyRecords.moveTo(to.keyRecords, c.ranges)
 	for k := range to.keyRecords.Summaries {
-		if !k.isPending {
+		if !k.state.isPending() {
 			from.stopTimer(k.expiryTimer())
 		}
 	}

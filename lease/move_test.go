@@ -490,10 +490,10 @@ func (w *world) merged(s, exported *State, cmd *leasepb.Command, o Outcome) {
 	})
 	exported.keyRecords.Scan(func(k *keyRecord) bool {
 		// The merge ends the waits of a lease that has ended, and the key of a failed request is deleted (R8).
-		hasFailed := k.isPending && slices.ContainsFunc(o.AttemptResults, func(r AttemptResult) bool {
+		hasFailed := k.isPending() && slices.ContainsFunc(o.AttemptResults, func(r AttemptResult) bool {
 			return r.Lease == k.lease && r.refusalCode == leasepb.Code_LEASE_NOT_FOUND
 		})
-		if now := s.keyRecord(k.homeHash, k.hash); now == nil && !hasFailed || now != nil && now.isPending && !k.isPending {
+		if now := s.keyRecord(k.homeHash, k.hash); now == nil && !hasFailed || now != nil && now.isPending() && !k.isPending() {
 			w.t.Fatalf("after %v: key %x is lost", cmd, k.hash)
 		}
 		return true

@@ -25,7 +25,7 @@ func (s *State) partEndsSomething(key KeyHash, namespace string, cmd *leasepb.Re
 	s.countTouchedRecords(1)
 	if k := s.keyRecord(HashNamespace(namespace), key); k != nil {
 		// The grants are gone, but the release must still complete. Newer grants do not count: the part is replayed.
-		return len(k.lockEntries) > 0 || k.cancelled || k.isUnfinished
+		return len(k.lockEntries) > 0 || k.cancelled || k.state == keyUnfinished
 	}
 	id := IDFromBytes(cmd.Lease)
 	locks, _ := s.locksToRelease(id, namespace, cmd.Locks)

@@ -176,7 +176,7 @@ func (s *State) releasePart(key KeyHash, cmd *leasepb.Release) *leasepb.Result {
 		if refusal != nil && i == 0 {
 			return refusal
 		}
-		if refusal != nil || k.isUnfinished {
+		if refusal != nil || k.state == keyUnfinished {
 			result.RemoteNamespaces = cmd.Namespaces[i:]
 			break
 		}
@@ -197,7 +197,7 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 	case known == nil:
 	case known.releaseNumber != cmd.ReleaseNumber:
 		return nil, refuseMismatch()
-	case !known.isUnfinished:
+	case known.state != keyUnfinished:
 		s.rememberAgain(known)
 		return known, nil
 	default:
@@ -218,7 +218,7 @@ func (s *State) releaseNamespaceOnce(key KeyHash, namespace string, cmd *leasepb
 	}
 	next.lockEntries = slices.Concat(next.lockEntries, s.scratch.releasedEntries)
 	next.cancelled = next.cancelled || result.Cancelled
-	next.isUnfinished = more
+	next.state = stateAfterSuccess(more)
 	if len(cmd.Locks) > 0 {
 		s.noteNotHeld(&next, result.NotHeld)
 	}

@@ -2,8 +2,6 @@ package lease
 
 import (
 	"cmp"
-	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"lockd/lease/leasepb"
@@ -17,146 +15,6 @@ import (
 
 // SessionFormat is the first format with numbered requests.
 const SessionFormat = 5
-
-// KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
-type KeyHash [16]byte
-
-func (h KeyHash) String() string { return fmt.Sprintf("%x", h[:]) }
-
-// sessionKey returns the key of a numbered request.
-func (a AttemptID) sessionKey() (k KeyHash) {
-	binary.BigEndian.PutUint64(k[:], ^a.Boot)
-	binary.BigEndian.PutUint64(k[8:], a.Number)
-	return k
-}
-
-// replayRule says until when a repeated request gets the first answer again.
-type replayRule uint8
-
-const (
-	replayWhileHeld  replayRule = iota + 1 // an acquire: while all granted locks are held
-	replayWhileAlive                       // a new lease: while the lease is alive
-	replayAlways                           // a release of any kind
-)
-
-// keyRecord is the record of a request that succeeded, still waits, or is void. It has the data
-// from which a repeat is decided, not the answer. The record is never changed in place.
-type keyRecord struct {
-	hash       KeyHash
-	bodyHash   KeyHash
-	homeHash   uint64 // hash of the namespace that stores the key, and with which the key moves
-	replayRule replayRule
-	lease      ID
-	// attemptID is the attempt that brought the key first.
-	attemptID AttemptID
-	// isPending is set while the request waits. Afterwards, index identifies the record
-	// for ForgetKeys.
-	isPending bool
-	index     uint64
-	// remainingMillis is the last checkpoint of the retention, 0 for none (R25).
-	remainingMillis int64
-	// lockEntries are the granted locks, in the order of the request, or the released
-	// ones, without their metadata.
-	lockEntries  []*lockEntry
-	notHeldLocks []lockName
-	cancelled    bool
-	// isUnfinished is set if a release needs more entries than it has had. A repeat
-	// continues it.
-	isUnfinished bool
-	// lastToken is the greatest token that an unfinished forced release takes away, else 0.
-	lastToken uint64
-	// remoteNamespaces are the namespaces of other groups in which a release of all locks
-	// continues.
-	remoteNamespaces []string
-	// releaseNumber is set in the records of a release in steps (release_steps.go).
-	releaseNumber uint64
-	// isRepeated is set if the grant was not new to the request. Before GraceFormat, only numbered requests have it.
-	isRepeated bool
-	// wasReplayed is set if a retry was answered with the grant of an Idempotency-Key (R13).
-	wasReplayed bool
-	// isInSpare is set if the record counts towards the spare, and not the budget for keys (key_budget.go).
-	isInSpare bool
-	// omitsNotHeld is set if there was no room for notHeldLocks. They then follow from the command.
-	omitsNotHeld bool
-	// startNumber orders a superseding acquire among those of its lock, and is 0 for other requests. successor is set
-	// once the acquire is superseded. Such a record has waitMillis too (acquire_supersede.go).
-	startNumber uint64
-	successor   *successor
-
-	// The other fields are only for numbered requests. A withdrawn key has isVoid and waitMillis too (R30).
-	sendCount  uint64 // of the latest send; earlier ones have no effect any more
-	waitMillis int64  // the process may repeat the request for so much longer
-	isVoid     bool   // the latest send was refused or cancelled; a later one begins anew
-}
-
-// keyRef identifies a keyRecord.
-type keyRef struct {
-	homeHash uint64
-	hash     KeyHash
-}
-
-func (k *keyRecord) isNumbered() bool { return k.sendCount > 0 }
-
-func (k *keyRecord) summary() keySummary {
-	extraMillis := k.waitMillis
-	if k.releaseNumber != 0 {
-		extraMillis += maxReleaseTime.Milliseconds()
-	}
-	return keySummary{
-		keyRef: keyRef{homeHash: k.homeHash, hash: k.hash}, isPending: k.isPending, index: k.index,
-		extraMillis: extraMillis, remainingMillis: k.remainingMillis,
-	}
-}
-
-func (k keySummary) expiryTimer() TimerChange {
-	id := TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}
-	retention := KeyRetention + milliseconds(k.extraMillis)
-	return TimerChange{ID: id, Duration: retention, Remaining: milliseconds(k.remainingMillis)}
-}
-
-// keyRecord returns a copy of the record of a key, or nil. The same key with another home is a
-// different key (R8).
-func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
-	return s.keyRecords.Get(keyRef{homeHash: home, hash: hash})
-}
-
-// setKeyRecord stores a new record, or one that replaces another.
-func (s *State) setKeyRecord(k *keyRecord) {
-	if !s.followsOldRule(oldKeyRecords) {
-		k.lockEntries = withoutMetadata(k.lockEntries)
-	}
-	if k.replayRule == replayAlways {
-		k.lockEntries = withoutSlots(k.lockEntries)
-	}
-	s.keyRecords.Set(k)
-}
-
-// withoutMetadata returns the entries without their metadata, which no answer has. Otherwise the
-// keys of released locks could need far more memory than the locks that a group may have.
-func withoutMetadata(entries []*lockEntry) []*lockEntry {
-	hasMetadata := func(p *lockEntry) bool { return len(p.metadata) > 0 }
-	if !slices.ContainsFunc(entries, hasMetadata) {
-		return entries
-	}
-	entries = slices.Clone(entries)
-	for i, p := range entries {
-		if hasMetadata(p) {
-			short := *p
-			short.metadata = nil
-			entries[i] = &short
-		}
-	}
-	return entries
-}
-
-func (s *State) deleteKeyRecord(k *keyRecord) { s.deleteKey(k.summary()) }
-
-func (s *State) deleteKey(k keySummary) {
-	s.keyRecords.Delete(k.keyRef)
-	if !k.isPending {
-		s.stopTimer(k.expiryTimer())
-	}
-}
 
 // keyedOperation is an operation of a client that can have an idempotency key.
 type keyedOperation interface {
@@ -200,24 +58,34 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	}
 	first.hash, first.bodyHash = s.keyHashes(first.homeHash, key)
 	k := s.keyRecord(first.homeHash, first.hash)
-	switch {
-	case k == nil:
-		return s.applyWithNewKey(op, &first)
-	case k.bodyHash != first.bodyHash || k.replayRule != first.replayRule || k.isNumbered(),
-		k.startNumber != 0 && !isSuperseding(op):
+	if k != nil && !k.isForSameRequest(&first, op) {
 		return refuseMismatch()
-	case isWithdrawal(op):
-		return s.withdrawKey(op.(acquire), *k, true)
-	case k.isVoid:
-		return refuseWithdrawn()
-	case k.hasLapsed():
+	}
+	if isWithdrawal(op) && k != nil {
+		return s.withdrawKey(op.(acquire), *k)
+	}
+	action := s.actionFor(onKeyedRequest, stateOfKey(k))
+	switch action {
+	case applyCommand:
+		return s.applyWithNewKey(op, &first)
+	case applyUnlessSuperseded:
 		return s.retrySuperseding(op, &first, k)
+	case refuseAsWithdrawn:
+		return refuseWithdrawn()
 	}
 	s.noteLongerWait(k, first.waitMillis)
 	s.noteReplay(k)
-	result := s.repeatCommand(op, k)
-	result.Repeated = result.Repeated || !k.isPending && len(result.Grants) > 0 && s.isKeyOfOther(k, first.attemptID)
+	result := s.repeatCommand(action, op, k)
+	result.Repeated = result.Repeated || !k.isPending() && len(result.Grants) > 0 && s.isKeyOfOther(k, first.attemptID)
 	return result
+}
+
+// isForSameRequest reports whether op, which would store retry, repeats the request of an Idempotency-Key.
+func (k *keyRecord) isForSameRequest(retry *keyRecord, op operation) bool {
+	if k.isNumbered() || (k.isSuperseding() && !isSuperseding(op)) {
+		return false
+	}
+	return k.bodyHash == retry.bodyHash && k.replayRule == retry.replayRule
 }
 
 // applyWithNewKey applies a command whose idempotency key is not stored, if there is room for the key.
@@ -226,7 +94,7 @@ func (s *State) applyWithNewKey(op operation, k *keyRecord) *leasepb.Result {
 		return full
 	}
 	if isWithdrawal(op) {
-		return s.withdrawKey(op.(acquire), *k, false)
+		return s.withdrawKey(op.(acquire), *k)
 	}
 	if force, isForced := op.(forceRelease); isForced && force.endsNothing(s) {
 		if full := s.placeUnreservedKey(k); full != nil {
@@ -244,7 +112,7 @@ func (s *State) noteSend(homeHash uint64) bool {
 		return true
 	}
 	hash := attemptIDOf(request).sessionKey()
-	if k := s.keyRecord(homeHash, hash); k != nil && (!k.isVoid || request.SendCount < k.sendCount) {
+	if k := s.keyRecord(homeHash, hash); k != nil && (k.state != keyVoid || request.SendCount < k.sendCount) {
 		return false
 	}
 	s.voidEarlierSends(&keyRecord{hash: hash, homeHash: homeHash, replayRule: replayAlways, sendCount: request.SendCount})
@@ -269,52 +137,72 @@ func (s *State) applyNumbered(cmd *leasepb.Command, op keyedOperation) *leasepb.
 		return refusal
 	}
 	first.hash, first.sendCount, first.waitMillis = id.sessionKey(), cmd.Request.SendCount, cmd.GetAcquire().GetWaitMs()
-	switch k := s.keyRecord(first.homeHash, first.hash); {
-	case !first.isNumbered() || cmd.GetAcquire() != nil && first.attemptID != id || k != nil && (!k.isNumbered() || k.replayRule != first.replayRule):
+	k := s.keyRecord(first.homeHash, first.hash)
+	isOfOtherAttempt := cmd.GetAcquire() != nil && first.attemptID != id
+	isOfOtherRequest := k != nil && (!k.isNumbered() || k.replayRule != first.replayRule)
+	if !first.isNumbered() || isOfOtherAttempt || isOfOtherRequest {
 		return refuseWith(leasepb.Code_INVALID, "malformed number of a request")
-	case k == nil:
-	case first.sendCount < k.sendCount || first.sendCount == k.sendCount && k.isVoid:
-		return refuseLateSend()
-	case k.startNumber != 0 && isSuperseding(op) && s.isUndone(k):
-		return s.retrySuperseding(op, &first, k)
-	case s.isUndone(k):
-		s.deleteKeyRecord(k)
-	default:
-		later := *k
-		later.sendCount = first.sendCount
-		s.setKeyRecord(&later)
-		result := s.repeatCommand(op, &later)
-		if k.isPending && result.Code != leasepb.Code_QUEUED { // an acquire that is refused must not wait on
-			s.cancelPending(&leasepb.Cancel{Lease: k.lease[:], Attempt: cmd.Request})
-		}
-		return result
 	}
-	return s.applyAndRemember(op, &first)
+	action := s.actionFor(eventOfSend(first.sendCount, k), stateOfKey(k))
+	switch {
+	case action == applyCommand:
+		return s.applyAndRemember(op, &first)
+	case action == ignoreEvent:
+		return refuseLateSend()
+	case action == replayUnlessUndone && s.isUndone(k):
+		return s.beginAnew(op, &first, k)
+	}
+	k.sendCount = first.sendCount
+	s.setKeyRecord(k)
+	result := s.repeatCommand(action, op, k)
+	if k.isPending() && result.Code != leasepb.Code_QUEUED { // an acquire that is refused must not wait on
+		s.cancelPending(&leasepb.Cancel{Lease: k.lease[:], Attempt: cmd.Request})
+	}
+	return result
+}
+
+// eventOfSend compares a send with the record of its request, which may be nil.
+func eventOfSend(sendCount uint64, k *keyRecord) keyEvent {
+	switch {
+	case k == nil || sendCount > k.sendCount:
+		return onLaterSend
+	case sendCount == k.sendCount:
+		return onSameSend
+	}
+	return onEarlierSend
+}
+
+// beginAnew applies a numbered request that has left nothing but its record, old.
+func (s *State) beginAnew(op operation, k, old *keyRecord) *leasepb.Result {
+	if old.isSuperseding() && isSuperseding(op) {
+		return s.retrySuperseding(op, k, old)
+	}
+	s.deleteKeyRecord(old)
+	return s.applyAndRemember(op, k)
 }
 
 // forgetHeard deletes the outcomes that the process has heard.
 func (s *State) forgetHeard(cmd *leasepb.Command) {
 	for _, heard := range cmd.Heard {
 		hash := AttemptID{Boot: cmd.Request.Boot, Number: heard.GetId()}.sessionKey()
-		if k, found := s.keyRecords.Summary(keyRef{homeHash: heard.GetHomeHash(), hash: hash}); found && !k.isPending {
+		k, found := s.keyRecords.Summary(keyRef{homeHash: heard.GetHomeHash(), hash: hash})
+		if found && s.actionFor(onForget, k.state) == deleteRecord {
 			s.deleteKey(k)
 		}
 	}
 }
 
-// isUndone reports whether a numbered request has left no lease and no lock in any group. No client
-// was told of them, so the request can begin anew.
+// isUndone reports whether a numbered request that is done or void has left no lease and no lock in any group. No
+// client was told of them, so the request can begin anew.
 func (s *State) isUndone(k *keyRecord) bool {
 	switch {
-	case k.isPending:
-		return false
 	case k.replayRule != replayAlways && s.liveLease(k.lease) == nil:
 		return true
 	case k.replayRule != replayWhileHeld:
-		return k.isVoid
+		return k.state == keyVoid
 	}
 	return !slices.ContainsFunc(k.lockEntries, func(p *lockEntry) bool {
-		isLeftHere := s.isStillHeld(p) && (!k.isVoid || s.wasMissedByCancel(k, p))
+		isLeftHere := s.isStillHeld(p) && (k.state != keyVoid || s.wasMissedByCancel(k, p))
 		return isLeftHere || !s.ownsNamespace(p.lock.namespace)
 	})
 }
@@ -323,7 +211,8 @@ func (s *State) isUndone(k *keyRecord) bool {
 // here before the Cancel has reached its group.
 func (s *State) wasMissedByCancel(k *keyRecord, granted *lockEntry) bool {
 	isOfRequest := func(w trackedAttempt) bool { return w.attemptID.sessionKey() == k.hash }
-	return !s.followsOldRule(oldMissedCancel) && slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
+	return !s.followsOldRule(oldMissedCancel) &&
+		slices.ContainsFunc(s.mustLockEntry(granted.lease, granted.lock).recipients, isOfRequest)
 }
 
 func (s *State) isStillHeld(granted *lockEntry) bool {
@@ -332,14 +221,14 @@ func (s *State) isStillHeld(granted *lockEntry) bool {
 }
 
 // repeatCommand answers a command that has a record.
-func (s *State) repeatCommand(op operation, k *keyRecord) *leasepb.Result {
-	switch {
-	case k.isPending && k.replayRule == replayAlways:
+func (s *State) repeatCommand(action keyAction, op operation, k *keyRecord) *leasepb.Result {
+	switch action {
+	case reportPending:
 		return &leasepb.Result{Code: leasepb.Code_RELEASE_PENDING, Lease: k.lease[:]}
-	case k.isPending:
+	case joinWait:
 		s.scratch.keyHash = &k.hash
 		return s.applyAcquire(op.(acquire).Acquire, k.lease, true)
-	case k.isUnfinished:
+	case resumeRelease:
 		return s.resumeCommand(op, k)
 	}
 	return s.replayResult(k)
@@ -372,10 +261,10 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 	}
 	switch result.Code {
 	case leasepb.Code_QUEUED:
-		k.isPending = true
+		k.state = keyWaiting
 		s.setKeyRecord(k)
 	case leasepb.Code_RELEASE_PENDING:
-		k.isPending = true
+		k.state = keyReleasing
 		s.setKeyRecord(k)
 		if l := s.leaseRecord(k.lease); l != nil {
 			e := *l.endRecord
@@ -387,7 +276,8 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		e.keyHash = &k.hash
 		s.endedLeases.Set(&e)
 	case leasepb.Code_OK:
-		k.cancelled, k.remoteNamespaces, k.isUnfinished = result.Cancelled, result.RemoteNamespaces, result.More
+		k.state = stateAfterSuccess(result.More)
+		k.cancelled, k.remoteNamespaces = result.Cancelled, result.RemoteNamespaces
 		k.releaseNumber = result.ReleaseNumber
 		k.isRepeated = result.Repeated && s.remembersRepeated(k)
 		s.noteNotHeld(k, result.NotHeld)
@@ -399,7 +289,7 @@ func (s *State) applyAndRemember(op operation, k *keyRecord) *leasepb.Result {
 		s.noteLastToken(k, result)
 		s.rememberKey(k)
 		result.NewKey = s.newKeyRef(k)
-		if k.isUnfinished {
+		if k.state == keyUnfinished {
 			result.Released = nil // the last answer lists all of them
 		}
 	default:
@@ -420,18 +310,19 @@ func (s *State) resumeCommand(op operation, k *keyRecord) *leasepb.Result {
 	}
 	result := op.apply(s)
 	next := *k
-	next.isUnfinished = false
+	next.state = keyDone
 	switch result.Code {
 	case leasepb.Code_OK:
 		next.lockEntries = slices.Concat(k.lockEntries, s.scratch.releasedEntries)
-		next.cancelled, next.remoteNamespaces, next.isUnfinished = k.cancelled || result.Cancelled, result.RemoteNamespaces, result.More
+		next.cancelled, next.remoteNamespaces = k.cancelled || result.Cancelled, result.RemoteNamespaces
+		next.state = stateAfterSuccess(result.More)
 	case leasepb.Code_NOT_HOLDER, leasepb.Code_LEASE_NOT_FOUND: // no lock is left to release
 	default:
 		return result // the release cannot continue yet
 	}
 	s.noteLastToken(&next, result)
 	s.setKeyRecord(&next)
-	if next.isUnfinished {
+	if next.state == keyUnfinished {
 		return &leasepb.Result{More: true, LastToken: result.LastToken, UnnotedLosses: result.UnnotedLosses, NotedToken: result.NotedToken}
 	}
 	return s.replayResult(&next)
@@ -442,69 +333,6 @@ func (s *State) noteLastToken(k *keyRecord, part *leasepb.Result) {
 	if len(k.lockEntries) > 0 && !s.followsOldRule(oldUnboundedForce) {
 		k.lastToken = part.LastToken
 	}
-}
-
-// rememberKey stores the key of a request that has ended, and starts its timer.
-func (s *State) rememberKey(k *keyRecord) {
-	if k.index = k.sendCount; !k.isNumbered() {
-		k.index = s.nextNumber()
-	}
-	k.remainingMillis = 0
-	s.setKeyRecord(k)
-	s.startTimer(k.summary().expiryTimer())
-}
-
-// rememberRefusal stores what later sends must know of a request that has no record and has left nothing.
-func (s *State) rememberRefusal(k *keyRecord) {
-	if k.startNumber != 0 {
-		s.lapseKey(*k)
-	} else {
-		s.voidEarlierSends(k)
-	}
-}
-
-// dropKey removes the record of an acquire that has left nothing, so that a retry begins anew.
-func (s *State) dropKey(k *keyRecord) {
-	s.deleteKeyRecord(k)
-	s.rememberRefusal(k)
-}
-
-// voidEarlierSends remembers a refusal if an earlier send of the request may still arrive.
-func (s *State) voidEarlierSends(k *keyRecord) {
-	if k.sendCount > 1 {
-		s.voidRequest(*k)
-	}
-}
-
-func (s *State) voidRequest(k keyRecord) {
-	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
-		s.deleteKeyRecord(old)
-	}
-	k.isVoid, k.isPending = true, false
-	if len(k.lockEntries) == 0 && k.startNumber == 0 {
-		k.waitMillis = 0 // only earlier sends need the record
-	}
-	s.rememberKey(&k)
-}
-
-// finishKey turns a pending key into a remembered one.
-func (s *State) finishKey(ref keyRef, granted []*lockEntry, isRepeated bool) {
-	k := s.keyRecord(ref.homeHash, ref.hash)
-	if k == nil || !k.isPending {
-		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
-	}
-	done := *k
-	done.isPending = false
-	done.lockEntries, done.isRepeated = granted, isRepeated && s.remembersRepeated(k)
-	s.rememberKey(&done)
-}
-
-func (s *State) dropPendingKey(ref keyRef) {
-	k := s.keyRecord(ref.homeHash, ref.hash)
-	if k == nil {
-		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
-	}
-	s.dropKey(k)
 }
 
 // replayResult returns the first result again if the key's replayRule still allows it.
@@ -528,7 +356,7 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 	for _, granted := range k.lockEntries {
 		isRemote := l.listsNamespace(granted.lock.namespace) && !s.ownsNamespace(granted.lock.namespace) // the group of the lock checks it
 		elsewhere = elsewhere || isRemote
-		if k.isVoid || !isRemote && !s.isStillHeld(granted) {
+		if k.state == keyVoid || !isRemote && !s.isStillHeld(granted) {
 			return refuseReleasedSince()
 		}
 	}
@@ -540,29 +368,4 @@ func (s *State) replayResult(k *keyRecord) *leasepb.Result {
 func refuseReleasedSince() *leasepb.Result {
 	return refuseWith(leasepb.Code_NOT_HOLDER,
 		"what the first request was granted has been released since; use a new idempotency key")
-}
-
-// forgetKeys deletes keys when their retention has ended on the leader's clock.
-type forgetKeys struct{ *leasepb.ForgetKeys }
-
-func (cmd forgetKeys) validate() string {
-	for _, f := range cmd.GetKeys() {
-		if len(f.GetHash()) != len(KeyHash{}) {
-			return "malformed idempotency key"
-		}
-	}
-	return ""
-}
-
-func (forgetKeys) isLeaderOnly() bool { return true }
-
-func (cmd forgetKeys) apply(s *State) *leasepb.Result {
-	for _, f := range cmd.GetKeys() {
-		k, found := s.keyRecords.Summary(keyRef{homeHash: f.HomeHash, hash: KeyHash(f.Hash)})
-		if !found || k.isPending || k.index != f.Index || !s.OwnsHash(k.homeHash) {
-			continue
-		}
-		s.deleteKey(k)
-	}
-	return &leasepb.Result{}
 }

@@ -399,7 +399,8 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.lease[:])
 	isNumbered, hasLastToken, isStep := k.isNumbered(), k.lastToken != 0, k.releaseNumber != 0
-	c.codeFlags(&k.isPending, &k.cancelled, &k.isUnfinished, &isNumbered, &k.isVoid, &k.isRepeated, &hasLastToken, &isStep)
+	f := k.state.flags()
+	c.codeFlags(&f.pending, &k.cancelled, &f.unfinished, &isNumbered, &f.undone, &k.isRepeated, &hasLastToken, &isStep)
 	if !c.followsOldRule(oldKeyFields) {
 		hasCheckpoint, supersedes := k.remainingMillis > 0, k.startNumber != 0
 		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes)
@@ -419,7 +420,7 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	if isNumbered {
 		codeNumber(c, &k.sendCount)
 	}
-	if isNumbered || k.isVoid || k.startNumber != 0 {
+	if isNumbered || f.undone || k.startNumber != 0 {
 		codeNumber(c, &k.waitMillis)
 	}
 	codeNumber(c, &k.index)
@@ -431,6 +432,41 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	}
 	c.endRecord()
 	codePointers(c, recordKeyEntry, &k.lockEntries, (*lockEntry).codeEnded)
+	if c.isReading {
+		k.state = k.stateWith(f)
+		if k.state.flags() != f {
+			c.failCorrupt("idempotency key %v has contradictory flags", k.hash)
+		}
+	}
+}
+
+// keyFlags is what a snapshot stores of a keyState. The rest follows from the other fields of the record.
+type keyFlags struct{ pending, unfinished, undone bool }
+
+func (state keyState) flags() keyFlags {
+	return keyFlags{
+		pending:    state.isPending(),
+		unfinished: state == keyUnfinished,
+		undone:     state == keyWithdrawn || state == keyVoid,
+	}
+}
+
+func (k *keyRecord) stateWith(f keyFlags) keyState {
+	switch {
+	case f.pending && k.replayRule == replayAlways:
+		return keyReleasing
+	case f.pending:
+		return keyWaiting
+	case f.unfinished:
+		return keyUnfinished
+	case f.undone && k.isNumbered():
+		return keyVoid
+	case f.undone:
+		return keyWithdrawn
+	case k.isSuperseding() && len(k.lockEntries) == 0:
+		return keyLapsed
+	}
+	return keyDone
 }
 
 func (p *ExportedRange) codeFrozen(c *snapshotCodec) {

@@ -167,7 +167,7 @@ func TestDecodeContradiction(t *testing.T) {
 			s.liveLease(s.lockRecord(lockName{"jobs", "x"}).holders.firstEntry().lease).ttlMillis = 0
 		},
 		"a key without request": func(s *State) {
-			s.keyRecords.Set(&keyRecord{hash: hashText("lost"), replayRule: replayWhileHeld, isPending: true})
+			s.keyRecords.Set(&keyRecord{hash: hashText("lost"), replayRule: replayWhileHeld, state: keyWaiting})
 		},
 		"an intent without a transaction":                     func(s *State) { s.transactions.Delete(pendingWithIntent(s)) },
 		"an intent above the counter":                         func(s *State) { intentOf(s, "other", "g1").token = s.counter + 1 },
@@ -307,7 +307,7 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		"a pending key with a result": func(s *State) {
 			changeKey(s, "k2", func(k *keyRecord) { k.index = 1 })
 		},
-		"a pending key without a request":                 func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.isPending = true }) },
+		"a pending key without a request":                 func(s *State) { changeKey(s, "k1", func(k *keyRecord) { k.state = keyWaiting }) },
 		"intents of a lease":                              func(s *State) { s.liveLease(intentOf(s, "other", "g1").lease).uses.intents++ },
 		"count of remote leases":                          func(s *State) { s.derived.remoteLeaseCount++ },
 		"an additional intent":                            func(s *State) { s.derived.intents.Set(&intent{lockEntry: lockEntry{lock: lockName{"a", "b"}}}) },

@@ -264,7 +264,7 @@ func (c *stateChecker) checkAttempts(p *pendingAcquire, leastWaitMillis int64, o
 	for _, ref := range p.attempts.distinctKeys(p.lease) {
 		c.pendingKeyCount++
 		k := c.state.keyRecord(ref.homeHash, ref.hash)
-		ok(k != nil && k.isPending && k.replayRule == replayWhileHeld && k.lease == p.lease, "its idempotency key is not pending")
+		ok(k != nil && k.isPending() && k.replayRule == replayWhileHeld && k.lease == p.lease, "its idempotency key is not pending")
 	}
 }
 
@@ -313,7 +313,7 @@ func (c *stateChecker) checkEndKey(e *endedLease) {
 	if e.keyHash != nil {
 		c.pendingKeyCount++
 		k := c.state.keyRecord(e.id.HomeHash(), *e.keyHash)
-		c.require(k != nil && k.isPending && k.replayRule == replayAlways && k.lease == e.id, "ended lease %v: its idempotency key is not pending", e.id)
+		c.require(k != nil && k.isPending() && k.replayRule == replayAlways && k.lease == e.id, "ended lease %v: its idempotency key is not pending", e.id)
 	}
 }
 
@@ -327,18 +327,21 @@ func (c *stateChecker) checkKeyRecord(k *keyRecord) {
 	ok := c.subject("idempotency key", k.hash)
 	ok(c.state.OwnsHash(k.homeHash), "does not belong to this group")
 	ok(k.replayRule >= replayWhileHeld && k.replayRule <= replayAlways, "has an unknown replay rule")
-	if k.isPending {
+	if k.isPending() {
 		c.pendingKeyCount--
 		ok((k.replayRule == replayWhileHeld || k.replayRule == replayAlways) && k.index == 0 && len(k.lockEntries) == 0, "is pending, and has a result")
 	} else {
 		ok(k.index > 0 && k.index <= max(c.state.counter, k.sendCount), "has no index")
 	}
-	ok(!k.isUnfinished || k.replayRule == replayAlways && !k.isPending, "is unfinished, and does not belong to a release")
-	needsLocks := k.replayRule == replayWhileHeld && !k.isPending && !k.isVoid && !k.hasLapsed()
+	ok(k.state == k.stateWith(k.state.flags()), "has a state that a snapshot would change")
+	ok(k.state != keyUnfinished || k.replayRule == replayAlways, "is unfinished, and does not belong to a release")
+	ok(k.state != keyWithdrawn || k.replayRule == replayWhileHeld, "is withdrawn, and does not belong to an acquire")
+	ok(k.state != keyLapsed || !k.isNumbered(), "is numbered, and has lapsed")
+	needsLocks := k.replayRule == replayWhileHeld && k.state == keyDone
 	ok(!needsLocks || len(k.lockEntries) > 0, "has no granted locks")
 	ok(k.startNumber <= c.state.counter && (k.startNumber == 0 || k.replayRule == replayWhileHeld),
 		"has a malformed start number")
-	ok(k.successor == nil || k.hasLapsed(), "is superseded, and waits or has a grant")
-	mayBeVoid := !k.isPending && (k.isNumbered() || k.replayRule == replayWhileHeld)
-	ok(isValidDelay(k.waitMillis) && (!k.isVoid || mayBeVoid), "is malformed")
+	mayHaveSuccessor := k.isSuperseding() && !k.isPending() && len(k.lockEntries) == 0
+	ok(k.successor == nil || mayHaveSuccessor, "is superseded, and waits or has a grant")
+	ok(isValidDelay(k.waitMillis), "is malformed")
 }

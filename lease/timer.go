@@ -83,7 +83,7 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 		}
 	}
 	for k := range s.keyRecords.Summaries {
-		if !k.isPending && !yield(k.expiryTimer()) {
+		if !k.state.isPending() && !yield(k.expiryTimer()) {
 			return
 		}
 	}
@@ -153,7 +153,10 @@ const KeyCheckpointFormat = 6
 // checkpointKey stores what is left of the retention of a key, unless the key was stored anew since.
 func (s *State) checkpointKey(c *leasepb.KeyCheckpoint) {
 	k := s.keyRecord(c.Key.HomeHash, KeyHash(c.Key.Hash))
-	if k == nil || k.isPending || k.index != c.Key.Index || !s.OwnsHash(k.homeHash) || s.followsOldRule(oldNoKeyCheckpoints) {
+	if k == nil || k.isPending() || k.index != c.Key.Index || !s.OwnsHash(k.homeHash) {
+		return
+	}
+	if s.followsOldRule(oldNoKeyCheckpoints) {
 		return
 	}
 	changed := *k

@@ -985,7 +985,7 @@ func (w *world) forget(at int) {
 	forget := new(leasepb.ForgetKeys)
 	w.groups[at].state.keyRecords.Scan(func(k *keyRecord) bool {
 		forget.Keys = append(forget.Keys, &leasepb.RememberedKeyRef{Hash: k.hash[:], Index: k.index, HomeHash: k.homeHash})
-		if !k.isPending {
+		if !k.isPending() {
 			delete(w.results, k.hash)
 		}
 		return true

@@ -1,0 +1,223 @@
+package lease
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// KeyHash is the hash of an Idempotency-Key, or of the body that came with it.
+type KeyHash [16]byte
+
+func (h KeyHash) String() string { return fmt.Sprintf("%x", h[:]) }
+
+// sessionKey returns the key of a numbered request.
+func (a AttemptID) sessionKey() (k KeyHash) {
+	binary.BigEndian.PutUint64(k[:], ^a.Boot)
+	binary.BigEndian.PutUint64(k[8:], a.Number)
+	return k
+}
+
+// replayRule says until when a repeated request gets the first answer again.
+type replayRule uint8
+
+const (
+	replayWhileHeld  replayRule = iota + 1 // an acquire: while all granted locks are held
+	replayWhileAlive                       // a new lease: while the lease is alive
+	replayAlways                           // a release of any kind
+)
+
+// keyRecord is what a group remembers of a request. It has the data from which a retry is decided, not the response.
+type keyRecord struct {
+	hash       KeyHash
+	bodyHash   KeyHash
+	homeHash   uint64 // hash of the namespace that stores the key, and with which the key moves
+	state      keyState
+	replayRule replayRule
+	lease      ID
+	attemptID  AttemptID // that brought the key first
+	sendCount  uint64    // of the latest send of a numbered request; 0 for an Idempotency-Key
+	// lockEntries are the granted locks, in the order of the request, or the released ones, without their metadata.
+	lockEntries []*lockEntry
+
+	// Retention.
+	index           uint64 // identifies the record for ForgetKeys; 0 while it is pending
+	remainingMillis int64  // the last checkpoint, or 0 (R25)
+	waitMillis      int64  // a numbered, superseding or withdrawn acquire may be sent again for so much longer
+	isInSpare       bool   // it counts towards the spare, and not the budget for keys (key_budget.go)
+
+	// Only for acquires.
+	isRepeated  bool       // the grant was not new to the request
+	wasReplayed bool       // a retry has received the grant of an Idempotency-Key (R13)
+	startNumber uint64     // orders a superseding acquire among those of its lock (acquire_supersede.go)
+	successor   *successor // the acquire that has superseded this one
+
+	// Only for releases.
+	cancelled        bool // it has ended a wait
+	notHeldLocks     []lockName
+	omitsNotHeld     bool     // there was no room for notHeldLocks, which then follow from the command
+	remoteNamespaces []string // of other groups, in which a release of all locks continues
+	lastToken        uint64   // the greatest token that an unfinished forced release takes away
+	releaseNumber    uint64   // of a release in steps (release_steps.go)
+}
+
+// keyRef identifies a keyRecord.
+type keyRef struct {
+	homeHash uint64
+	hash     KeyHash
+}
+
+func (k *keyRecord) isNumbered() bool    { return k.sendCount > 0 }
+func (k *keyRecord) isSuperseding() bool { return k.startNumber != 0 }
+func (k *keyRecord) isPending() bool     { return k.state.isPending() }
+
+func (k *keyRecord) summary() keySummary {
+	extraMillis := k.waitMillis
+	if k.releaseNumber != 0 {
+		extraMillis += maxReleaseTime.Milliseconds()
+	}
+	return keySummary{
+		keyRef: keyRef{homeHash: k.homeHash, hash: k.hash}, state: k.state, index: k.index,
+		extraMillis: extraMillis, remainingMillis: k.remainingMillis,
+	}
+}
+
+func (k keySummary) expiryTimer() TimerChange {
+	id := TimerID{Kind: TimerIdempotencyKey, Number: k.index, Key: k.hash, HomeHash: k.homeHash}
+	retention := KeyRetention + milliseconds(k.extraMillis)
+	return TimerChange{ID: id, Duration: retention, Remaining: milliseconds(k.remainingMillis)}
+}
+
+// keyRecord returns a copy of the record of a key, or nil. The same key with another home is a
+// different key (R8).
+func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
+	return s.keyRecords.Get(keyRef{homeHash: home, hash: hash})
+}
+
+// setKeyRecord stores a new record, or one that replaces another.
+func (s *State) setKeyRecord(k *keyRecord) {
+	if !s.followsOldRule(oldKeyRecords) {
+		k.lockEntries = withoutMetadata(k.lockEntries)
+	}
+	if k.replayRule == replayAlways {
+		k.lockEntries = withoutSlots(k.lockEntries)
+	}
+	s.keyRecords.Set(k)
+}
+
+// withoutMetadata returns the entries without their metadata, which no answer has. Otherwise the
+// keys of released locks could need far more memory than the locks that a group may have.
+func withoutMetadata(entries []*lockEntry) []*lockEntry {
+	hasMetadata := func(p *lockEntry) bool { return len(p.metadata) > 0 }
+	if !slices.ContainsFunc(entries, hasMetadata) {
+		return entries
+	}
+	entries = slices.Clone(entries)
+	for i, p := range entries {
+		if hasMetadata(p) {
+			short := *p
+			short.metadata = nil
+			entries[i] = &short
+		}
+	}
+	return entries
+}
+
+func (s *State) deleteKeyRecord(k *keyRecord) { s.deleteKey(k.summary()) }
+
+func (s *State) deleteKey(k keySummary) {
+	s.keyRecords.Delete(k.keyRef)
+	if !k.state.isPending() {
+		s.stopTimer(k.expiryTimer())
+	}
+}
+
+// rememberKey stores the key of a request that has ended, and starts its timer.
+func (s *State) rememberKey(k *keyRecord) {
+	if k.index = k.sendCount; !k.isNumbered() {
+		k.index = s.nextNumber()
+	}
+	k.remainingMillis = 0
+	s.setKeyRecord(k)
+	s.startTimer(k.summary().expiryTimer())
+}
+
+// rememberRefusal stores what later sends must know of a request that has no record and has left nothing.
+func (s *State) rememberRefusal(k *keyRecord) {
+	if k.isSuperseding() {
+		s.lapseKey(*k)
+	} else {
+		s.voidEarlierSends(k)
+	}
+}
+
+// dropKey removes the record of an acquire that has left nothing, so that a retry begins anew.
+func (s *State) dropKey(k *keyRecord) {
+	s.deleteKeyRecord(k)
+	s.rememberRefusal(k)
+}
+
+// voidEarlierSends remembers a refusal if an earlier send of the request may still arrive.
+func (s *State) voidEarlierSends(k *keyRecord) {
+	if k.sendCount > 1 {
+		s.voidRequest(*k)
+	}
+}
+
+func (s *State) voidRequest(k keyRecord) {
+	if old := s.keyRecord(k.homeHash, k.hash); old != nil {
+		s.deleteKeyRecord(old)
+	}
+	k.state = keyVoid
+	if len(k.lockEntries) == 0 && !k.isSuperseding() {
+		k.waitMillis = 0 // only earlier sends need the record
+	}
+	s.rememberKey(&k)
+}
+
+// finishKey turns a pending key into a remembered one.
+func (s *State) finishKey(ref keyRef, granted []*lockEntry, isRepeated bool) {
+	k := s.keyRecord(ref.homeHash, ref.hash)
+	if k == nil || !k.isPending() {
+		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
+	}
+	done := *k
+	done.state = keyDone
+	done.lockEntries, done.isRepeated = granted, isRepeated && s.remembersRepeated(k)
+	s.rememberKey(&done)
+}
+
+func (s *State) dropPendingKey(ref keyRef) {
+	k := s.keyRecord(ref.homeHash, ref.hash)
+	if k == nil {
+		s.panicInconsistent("idempotency key %v is not pending", ref.hash)
+	}
+	s.dropKey(k)
+}
+
+// forgetKeys deletes keys when their retention has ended on the leader's clock.
+type forgetKeys struct{ *leasepb.ForgetKeys }
+
+func (cmd forgetKeys) validate() string {
+	for _, f := range cmd.GetKeys() {
+		if len(f.GetHash()) != len(KeyHash{}) {
+			return "malformed idempotency key"
+		}
+	}
+	return ""
+}
+
+func (forgetKeys) isLeaderOnly() bool { return true }
+
+func (cmd forgetKeys) apply(s *State) *leasepb.Result {
+	for _, f := range cmd.GetKeys() {
+		k, found := s.keyRecords.Summary(keyRef{homeHash: f.HomeHash, hash: KeyHash(f.Hash)})
+		if !found || s.actionFor(onForget, k.state) != deleteRecord || k.index != f.Index || !s.OwnsHash(k.homeHash) {
+			continue
+		}
+		s.deleteKey(k)
+	}
+	return &leasepb.Result{}
+}
