@@ -12,6 +12,9 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// Below lease.RegistrationFormat, a group removes its idle remote leases itself. Current home groups trim them
+// instead (lease_trim.go).
+
 // idleLeaseTime is the longest time for which a group keeps a remote lease that has no locks in a
 // namespace.
 const idleLeaseTime = 10 * time.Second
