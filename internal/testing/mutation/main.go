@@ -13,7 +13,7 @@
 // if that test passes. The named test may have the build tag slow, python or soak.
 //
 // The program runs in the root of the repository. It does not change the source tree: the go
-// command's -overlay flag compiles each mutant. A test must pass without the mutant and fail twice
+// command's -overlay flag compiles the mutants. A test must pass without the mutant and fail twice
 // with it, so that an overloaded machine kills no mutants.
 //
 // The exit status is not zero if fewer than 85 % of the machine mutants or not all deliberate

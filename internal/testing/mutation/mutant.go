@@ -23,6 +23,8 @@ type mutant struct {
 	killer namedTest
 	// hunks are the changes of a deliberate mutant.
 	hunks []diffHunk
+	// sharedID selects the mutant in the shared build. It is "" if the mutant needs its own build.
+	sharedID string
 }
 
 // namedTest is a test or subtest of a suite. An empty name stands for all tests of the suite.

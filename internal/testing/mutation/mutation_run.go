@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -19,9 +21,20 @@ type mutationRun struct {
 	wantedCount   int // of mutants that compile
 	wantedPercent int // of killed ones
 
-	workDir string // contains the overlay, the binaries, and the files that failed tests leave behind
+	workDir       string // contains the overlay, the binaries, and the files that failed tests leave behind
+	sharedOverlay string
+	// binaries has the path of each test binary of the shared build, by suite and tags.
+	binaries onceMap[string, string]
 	// timeouts has the time limit with a mutant of each test that has passed without one.
-	timeouts map[namedTest]time.Duration
+	timeouts onceMap[namedTest, time.Duration]
+}
+
+// onceMap computes the value of each key once. It is safe for concurrent use.
+type onceMap[K comparable, V any] struct{ getters sync.Map }
+
+func (m *onceMap[K, V]) get(key K, compute func() (V, error)) (V, error) {
+	getter, _ := m.getters.LoadOrStore(key, sync.OnceValues(compute))
+	return getter.(func() (V, error))()
 }
 
 // mutantOutcome is the result of all suites for a mutant, as in the report.
@@ -40,23 +53,49 @@ func (d *mutationRun) runMutants(ctx context.Context, mutants []*mutant) (err er
 		return err
 	}
 	defer os.RemoveAll(d.workDir)
-	d.timeouts = make(map[namedTest]time.Duration)
-	counts := make(map[mutantOutcome]int)
-	for compiled := 0; compiled < d.wantedCount && len(mutants) > 0; mutants = mutants[1:] {
-		outcome, err := d.tryMutant(ctx, mutants[0])
-		if err != nil {
-			return fmt.Errorf("%s: %w", mutants[0].reportLine(), err)
-		}
-		if counts[outcome]++; outcome != outcomeDoesNotCompile {
-			compiled++
-		}
+	// The surplus replaces mutants that do not compile.
+	if d.sharedOverlay, err = shareBuild(ctx, d.workDir, mutants[:min(2*d.wantedCount, len(mutants))]); err != nil {
+		return err
 	}
+	counts, err := d.tryMutants(ctx, mutants)
 	killed, killable := counts[outcomeKilled], counts[outcomeKilled]+counts[outcomeSurvived]
 	fmt.Printf("\n%d of %d killed; %d more survived, explained; %d did not compile\n", killed, killable, counts[outcomeExplained], counts[outcomeDoesNotCompile])
 	if killable == 0 || 100*killed < d.wantedPercent*killable {
-		return fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, d.wantedPercent)
+		return errors.Join(err, fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, d.wantedPercent))
 	}
-	return nil
+	return err
+}
+
+// tryMutants tries the first wantedCount mutants that compile, one on each core, and counts the outcomes. An error
+// with one mutant does not stop the others.
+func (d *mutationRun) tryMutants(ctx context.Context, mutants []*mutant) (map[mutantOutcome]int, error) {
+	type result struct {
+		mutant  *mutant
+		outcome mutantOutcome
+		err     error
+	}
+	results := make(chan result)
+	counts := make(map[mutantOutcome]int)
+	var errs []error
+	for started, running := 0, 0; ; running-- {
+		needed := min(len(mutants), d.wantedCount+counts[outcomeDoesNotCompile])
+		for ; started < needed && running < runtime.GOMAXPROCS(0) && ctx.Err() == nil; started++ {
+			m := mutants[started]
+			running++
+			go func() {
+				outcome, err := d.tryMutant(ctx, m)
+				results <- result{m, outcome, err}
+			}()
+		}
+		if running == 0 {
+			return counts, cmp.Or(ctx.Err(), errors.Join(errs...))
+		}
+		if r := <-results; r.err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", r.mutant.reportLine(), r.err))
+		} else {
+			counts[r.outcome]++
+		}
+	}
 }
 
 // isCovered tells whether any suite runs the code of a mutant.
@@ -68,10 +107,6 @@ func (d *mutationRun) isCovered(m *mutant) bool {
 // its package, until one fails. It prints the result.
 func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, error) {
 	began := time.Now()
-	overlay, err := m.writeOverlay(d.workDir)
-	if err != nil {
-		return "", err
-	}
 	outcome, details := outcomeSurvived, []string{}
 	tests := []namedTest{m.killer}
 	for _, s := range d.suites {
@@ -83,7 +118,7 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 		if i < 0 || outcome == outcomeKilled || m.survivalReason != "" && len(details) > 0 {
 			continue
 		}
-		failure, err := d.suites[i].failsTwice(ctx, d, test.name, overlay)
+		failure, err := d.suites[i].failsTwice(ctx, d, test.name, m)
 		if errors.Is(err, errDoesNotCompile) && m.brokenRule == "" {
 			return outcomeDoesNotCompile, nil
 		} else if err != nil {
@@ -97,15 +132,18 @@ func (d *mutationRun) tryMutant(ctx context.Context, m *mutant) (mutantOutcome, 
 	if outcome == outcomeSurvived && m.survivalReason != "" {
 		outcome, details = outcomeExplained, []string{m.survivalReason}
 	}
+	if m.sharedID == "" {
+		details = append(details, "own build")
+	}
 	fmt.Printf("%-9s %4.1f s %s [%s]\n", outcome, time.Since(began).Seconds(), m.reportLine(), strings.Join(details, "; "))
 	return outcome, nil
 }
 
 // writeOverlay writes the mutated files, and returns the path of the overlay file for the
 // go command.
-func (m *mutant) writeOverlay(dir string) (string, error) {
+func writeOverlay(dir string, files map[string]string) (string, error) {
 	replaced := make(map[string]string)
-	for file, text := range m.changedFiles {
+	for file, text := range files {
 		to := filepath.Join(dir, strings.ReplaceAll(file, "/", "-"))
 		if err := os.WriteFile(to, []byte(text), 0o644); err != nil {
 			return "", err

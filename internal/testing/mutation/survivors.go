@@ -8,7 +8,7 @@ import (
 )
 
 // survivorsText explains the machine mutants that no test can detect. They are counted
-// separately. The soak checks that each of them is still a mutant of the source.
+// separately. A test checks that each of them is still a mutant of the source.
 //
 //go:embed survivors.md
 var survivorsText string

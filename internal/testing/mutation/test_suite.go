@@ -79,40 +79,69 @@ func buildTags(test string) string {
 
 // failsTwice returns a description of the failure if a test fails in two runs with a mutant. test
 // is "" for the whole suite. The first call for a test also runs it without a mutant.
-func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test, overlay string) (failure string, err error) {
-	tags := buildTags(test)
-	original, mutated := filepath.Join(d.workDir, s.name+"-"+tags+".test"), filepath.Join(d.workDir, "mutant.test")
-	if _, err := os.Stat(original); err != nil {
-		if err := s.compile(ctx, original, tags, ""); err != nil {
-			return "", fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
-		}
-	}
-	key := namedTest{s.name, test}
-	if d.timeouts[key] == 0 {
-		began := time.Now()
-		if failure := s.runTests(ctx, d, original, test, 5*time.Minute); failure != "" {
-			return "", cmp.Or(ctx.Err(), fmt.Errorf("suite %s fails without any mutant: %s", s.name, failure))
-		}
-		d.timeouts[key] = 10*time.Second + 5*time.Since(began)
-	}
-	if err := s.compile(ctx, mutated, tags, overlay); err != nil {
+func (s *testSuite) failsTwice(ctx context.Context, d *mutationRun, test string, m *mutant) (string, error) {
+	binary, timeout, err := s.passWithoutMutant(ctx, d, test)
+	if err != nil {
 		return "", err
 	}
-	failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
-	if failure != "" && !strings.HasPrefix(failure, "panic: test timed out") {
-		failure = s.runTests(ctx, d, mutated, test, d.timeouts[key])
+	dir, err := os.MkdirTemp(d.workDir, "")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(dir)
+	if m.sharedID == "" {
+		overlay, err := writeOverlay(dir, m.changedFiles)
+		if err != nil {
+			return "", err
+		}
+		binary = filepath.Join(dir, "mutant.test")
+		if err := s.compile(ctx, binary, buildTags(test), overlay); err != nil {
+			return "", err
+		}
+	}
+	run := func(test string) string { return s.runTests(ctx, dir, binary, m.sharedID, test, timeout) }
+	failure := run(test)
+	switch {
+	case failure == "", strings.HasPrefix(failure, "panic: test timed out"):
+	case test == "" && strings.HasPrefix(failure, "Test") && run(failure) != "":
+		// The rest of the suite need not run again.
+	default:
+		failure = run(test)
 	}
 	return failure, ctx.Err()
+}
+
+// passWithoutMutant checks that a test passes in the shared build while no mutant is active. It returns the binary,
+// and the time limit for the test with a mutant.
+func (s *testSuite) passWithoutMutant(ctx context.Context, d *mutationRun, test string) (string, time.Duration, error) {
+	name := s.name + "-" + buildTags(test)
+	binary, err := d.binaries.get(name, func() (string, error) {
+		path := filepath.Join(d.workDir, name+".test")
+		return path, s.compile(ctx, path, buildTags(test), d.sharedOverlay)
+	})
+	if err != nil {
+		return "", 0, fmt.Errorf("suite %s without any mutant: %s", s.name, err.Error())
+	}
+	timeout, err := d.timeouts.get(namedTest{s.name, test}, func() (time.Duration, error) {
+		began := time.Now()
+		if failure := s.runTests(ctx, d.workDir, binary, "", test, 5*time.Minute); failure != "" {
+			return 0, cmp.Or(ctx.Err(), fmt.Errorf("suite %s fails without any mutant: %s", s.name, failure))
+		}
+		return 10*time.Second + 5*time.Since(began), nil
+	})
+	return binary, timeout, err
 }
 
 // errDoesNotCompile is returned for a mutant that does not compile.
 var errDoesNotCompile = errors.New("does not compile")
 
-// compile writes the test binary of the suite. overlay is "" for a binary without a mutant. Most of
-// a mutant's time is spent here, so inlining and debug information are left out.
+// compilerFlags save the time for inlining and debug information, and lift the limit on reported errors.
+const compilerFlags = "-gcflags=lockd/...=-l -dwarf=false -e"
+
+// compile writes the test binary of the suite.
 func (s *testSuite) compile(ctx context.Context, binary, tags, overlay string) error {
 	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-o", binary, "-tags="+tags, "-overlay="+overlay,
-		"-vet=off", "-gcflags=lockd/...=-l -dwarf=false", "-ldflags=-s -w", "./"+s.dir)
+		"-vet=off", compilerFlags, "-ldflags=-s -w", "./"+s.dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w: %s", errDoesNotCompile, err, out))
 	}
@@ -127,13 +156,13 @@ var firstFailure = regexp.MustCompile(`(?m)^(--- FAIL: \S+|panic: test timed out
 
 // runTests runs one test of a binary, or all if test is "". It returns the name of the test that
 // failed or the reason of a crash, and "" if the tests pass.
-func (s *testSuite) runTests(ctx context.Context, d *mutationRun, binary, test string, timeout time.Duration) (failure string) {
+func (s *testSuite) runTests(ctx context.Context, tempDir, binary, mutantID, test string, timeout time.Duration) string {
 	pattern := "^" + strings.ReplaceAll(cmp.Or(regexp.QuoteMeta(test), ".*"), "/", "$/^") + "$"
 	cmd := exec.CommandContext(ctx, "sh", append([]string{
 		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
 	}, s.testArgs...)...)
 	// Tests keep their fixed seeds and quick sizes also when the soak runs this program.
-	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+d.workDir, "SOAK_SEED=")
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+tempDir, "SOAK_SEED=", mutantVariable+"="+mutantID)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return ""
