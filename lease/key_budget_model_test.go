@@ -55,7 +55,7 @@ func TestPropertiesWithoutRoomForKeys(t *testing.T) {
 			if cmd.Key != nil {
 				cmd.MaxKeyBytes = 2
 			}
-			isNewKey := cmd.Key != nil && h.state.keyRecord(keyHomeHash(cmd), KeyHash(cmd.Key.Hash)) == nil
+			isNewKey := cmd.Key != nil && h.state.keyRecord(keyHomeHash(cmd), storedHash(cmd)) == nil
 			if !isNewKey || !keyRoomOf(h.state).refuses(h.model, cmd) {
 				h.apply(t, cmd)
 			} else if r := h.enter(t, cmd).Result; r.Code != leasepb.Code_GROUP_FULL || h.state.describe() != h.model.describe() {

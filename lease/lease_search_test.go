@@ -37,6 +37,18 @@ func isVisibleNaively(v *leasepb.LeaseView, p LockPattern) bool {
 		slices.ContainsFunc(v.RemoteNamespaces, func(name string) bool { return matches(p.Namespace, name) })
 }
 
+// viewOfTransactions lists all locks that the pending transactions of a lease name. The search goes by these, although
+// the lease's own view omits a lock that it held when the transaction began and has released since.
+func viewOfTransactions(s *State, v *leasepb.LeaseView) *leasepb.LeaseView {
+	view := &leasepb.LeaseView{Namespace: v.Namespace}
+	for t := range s.pendingTransactionsOf(s.leaseRecord(IDFromBytes(v.Lease))) {
+		for _, w := range t.requestedLocks {
+			view.Waiting = append(view.Waiting, &leasepb.Grant{Namespace: w.lock.namespace, Lock: w.lock.lock})
+		}
+	}
+	return view
+}
+
 // checkLeaseSearch compares searches for the names in a state with a scan. The tests of scripts and transactions call
 // it after every step.
 func checkLeaseSearch(s *State) error {
@@ -55,7 +67,7 @@ func checkLeaseSearch(s *State) error {
 	for _, p := range patterns {
 		var want []ID
 		for _, v := range all {
-			if isVisibleNaively(v, p) {
+			if isVisibleNaively(v, p) || isVisibleNaively(viewOfTransactions(s, v), p) {
 				want = append(want, IDFromBytes(v.Lease))
 			}
 		}

@@ -270,7 +270,8 @@ func (m *model) acquire(cmd *leasepb.Acquire, isKeyed bool) leasepb.Code {
 			missing = append(missing, w)
 		}
 	}
-	if r := cmd.Locks[0]; r.Resize && m.limit(lockNameOf(&leasepb.LockRef{Namespace: r.Namespace, Lock: r.Lock})) != 0 {
+	// A retry does not resize again: another request may have set a later limit.
+	if r := cmd.Locks[0]; r.Resize && !m.repeatsKey && m.limit(lockName{r.Namespace, r.Lock}) != 0 {
 		m.resize(lockName{r.Namespace, r.Lock}, int32(r.Limit))
 	}
 	switch {

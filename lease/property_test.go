@@ -203,7 +203,7 @@ const mostHere = 40
 
 // apply applies a command, and repeats it until its work is complete, as the leader does.
 func (h *history) apply(t *rapid.T, cmd *leasepb.Command) {
-	known := cmd.Key != nil && h.state.keyRecord(keyHomeHash(cmd), KeyHash(cmd.Key.Hash)) != nil
+	known := cmd.Key != nil && h.state.keyRecord(keyHomeHash(cmd), storedHash(cmd)) != nil
 	before := h.state.describe()
 	ended := h.positionsOfLockDelays(cmd.GetEndLockDelay())
 	o := h.enter(t, cmd)
@@ -218,7 +218,7 @@ func (h *history) apply(t *rapid.T, cmd *leasepb.Command) {
 		result.Code = leasepb.Code_OK
 	}
 	switch {
-	case known && h.state.keyRecord(keyHomeHash(cmd), KeyHash(cmd.Key.Hash)) != nil && result.Code != leasepb.Code_QUEUED:
+	case known && h.state.keyRecord(keyHomeHash(cmd), storedHash(cmd)) != nil && result.Code != leasepb.Code_QUEUED:
 		// R8: a repeat with an idempotency key changes no lock.
 		if h.state.describe() != before {
 			t.Fatalf("the repeated %v changed the state", cmd)
@@ -310,7 +310,10 @@ func (h *told) follow(t *rapid.T, cmd *leasepb.Command, o Outcome) {
 	if !maps.Equal(h.timers, full) { // R-time
 		t.Fatalf("after %v: timers %v, as told %v", cmd, full, h.timers)
 	}
-	// Every queued attempt gets one result.
+	if o.Result.Code == leasepb.Code_QUEUED {
+		h.waiting[attemptIDOf(o.Result.Attempt)] = true
+	}
+	// Every queued attempt gets one result. After a resize, it can come from the entry that queued the attempt.
 	for _, a := range o.AttemptResults {
 		if !h.waiting[a.Attempt] {
 			t.Fatalf("attempt %v is answered, and does not wait", a.Attempt)
@@ -319,9 +322,6 @@ func (h *told) follow(t *rapid.T, cmd *leasepb.Command, o Outcome) {
 		if a.Result().Code == leasepb.Code_QUEUED {
 			t.Fatal("QUEUED is no answer")
 		}
-	}
-	if o.Result.Code == leasepb.Code_QUEUED {
-		h.waiting[attemptIDOf(o.Result.Attempt)] = true
 	}
 	waits := make(map[AttemptID]bool)
 	h.state.WaitingAttempts(func(w WaitingAttempt) bool {
@@ -565,4 +565,12 @@ func drawLockRequest(t *rapid.T, name lockName) *leasepb.LockRequest {
 		r.Permits = rapid.Int64Range(1, 3).Draw(t, "permits")
 	}
 	return r
+}
+
+// storedHash returns the hash under which the idempotency key of a command is stored.
+func storedHash(cmd *leasepb.Command) KeyHash {
+	if a := cmd.GetAcquire(); a != nil {
+		return KeyHash(acquire{a}.scopedKey(cmd.Key).Hash)
+	}
+	return KeyHash(cmd.Key.Hash)
 }
