@@ -2,75 +2,54 @@ package lease
 
 import (
 	"bytes"
-	"compress/gzip"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
-	"fmt"
-	"os"
+	"cmp"
+	"path/filepath"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"lockd/internal/testing/recording"
 	"lockd/lease/leasepb"
 )
 
-// A recording is what one State did under the version that introduced a format, in that version's simulator or in
-// its random tests. Every call of Apply was logged, with the state after it.
-type recording struct {
-	Snapshot     []byte // the state before the first entry
-	RecordBudget int    // 0 is the default
-	Entries      []struct {
-		Index, Term uint64
-		Command     []byte
-		StateHash   string // the first four bytes of the SHA-256 of the snapshot after the entry, in hex
+// TestRecordedLogs replays what the code of each release did. It compares the state after every entry, so it also
+// notices a difference that later entries hide. test/upgrade records the files.
+func TestRecordedLogs(t *testing.T) {
+	paths, err := filepath.Glob("testdata/formats/*.json.gz")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no recordings: %v", err)
+	}
+	for _, path := range paths {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			logs, err := recording.Read(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, l := range logs {
+				replayRecorded(t, i, l)
+			}
+		})
 	}
 }
 
-func readRecordings(t *testing.T, path string) (recordings []recording) {
-	t.Helper()
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+func replayRecorded(t *testing.T, number int, l recording.Log) {
+	s := New()
+	if l.Snapshot != nil {
+		var err error
+		if s, err = DecodeSnapshot(bytes.NewReader(l.Snapshot)); err != nil {
+			t.Fatalf("log %d: %v", number, err)
+		}
 	}
-	text, err := gzip.NewReader(bytes.NewReader(raw))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.NewDecoder(text).Decode(&recordings); err != nil || len(recordings) == 0 {
-		t.Fatalf("%s has %d recordings: %v", path, len(recordings), err)
-	}
-	return recordings
-}
-
-// replay returns an error at the first entry after which the state differs from the recorded one.
-func (r recording) replay(t *testing.T) error {
-	s, err := DecodeSnapshot(bytes.NewReader(r.Snapshot))
-	if err != nil {
-		return err
-	}
-	s.SetRecordBudget(r.RecordBudget)
-	for i, e := range r.Entries {
+	for i, e := range l.Entries {
 		cmd := new(leasepb.Command)
 		if err := proto.Unmarshal(e.Command, cmd); err != nil {
-			return err
+			t.Fatal(err)
 		}
+		s.SetRecordBudget(cmp.Or(e.RecordBudget, l.RecordBudget))
+		s.SetLaneBudget(e.LaneBudget)
 		s.Apply(e.Index, e.Term, cmd)
-		if hash := sha256.Sum256(encode(t, s.Snapshot())); hex.EncodeToString(hash[:4]) != e.StateHash {
-			return fmt.Errorf("entry %d gives another state under format %d: %v", i, s.format, cmd)
-		}
-	}
-	return nil
-}
-
-// TestRecordedLogs compares the state after every entry, so it also notices a difference that later entries hide.
-func TestRecordedLogs(t *testing.T) {
-	const lastRecordedFormat = 5
-	for format := firstFormat; format <= lastRecordedFormat; format++ {
-		for i, r := range readRecordings(t, fmt.Sprintf("testdata/formats/%d.recordings.json.gz", format)) {
-			if err := r.replay(t); err != nil {
-				t.Errorf("format %d, recording %d: %v", format, i, err)
-			}
+		if recording.Hash(encode(t, s.Snapshot())) != e.StateHash {
+			t.Fatalf("log %d, entry %d gives another state under format %d: %v", number, i, s.format, cmd)
 		}
 	}
 }
