@@ -2,7 +2,7 @@
 TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance
 
 # The Go modules. Suites with dependencies of their own have their own.
-MODULES := . $(patsubst %/go.mod,%,$(wildcard test/*/go.mod))
+MODULES := . $(patsubst %/go.mod,%,$(wildcard bench/*/go.mod test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 

@@ -2,7 +2,7 @@
 // machine. It prints the table of docs/performance.md, between the same markers as on that page. That page also
 // describes the method.
 //
-//	go run ./bench/compare --etcd PATH --baseline PATH
+//	go run -C bench/compare . --etcd PATH --baseline PATH
 //
 // The command builds lockd and starts the servers with data in a temporary directory. It measures them in turn, in
 // several rounds, and prints the medians. The servers that are not measured are idle. Below the page's part, it checks

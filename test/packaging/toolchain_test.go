@@ -43,9 +43,9 @@ func TestModulesNameOneToolchain(t *testing.T) {
 	if len(want) != 2 {
 		t.Fatalf("go.mod has %q, want a go line and a toolchain line", want)
 	}
-	paths, err := filepath.Glob("../*/go.mod")
+	paths, err := filepath.Glob("../../*/*/go.mod")
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("no modules under test: %v", err)
+		t.Fatalf("no other modules: %v", err)
 	}
 	for _, path := range paths {
 		path = filepath.Join("test/packaging", path)

@@ -1,3 +1,5 @@
+//go:build browser
+
 // Package browser opens web pages in chromium: pages that attack a node of a test, and the pages of the
 // node itself. The browser runs on the machine of the node, so it can reach a node on loopback.
 package browser
