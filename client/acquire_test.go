@@ -96,10 +96,13 @@ func (q *fakeQueue) leave() {
 // A request that waits for days keeps its place, with few requests, also behind a proxy
 // that ends each of them.
 func TestLongWaitKeepsItsPlace(t *testing.T) {
+	free := 24 * time.Hour
+	if testing.Short() {
+		free = time.Hour
+	}
 	for _, cutAt := range []time.Duration{0, 10 * time.Second, 30 * time.Second, 45 * time.Second} {
 		t.Run(fmt.Sprint("cut after ", cutAt), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
-				const free = 24 * time.Hour
 				q := &fakeQueue{t: t, cluster: f, freeAt: free, cutAt: cutAt}
 				f.answer = func(r *fakeRequest) any {
 					if r.isFor("acquire") {

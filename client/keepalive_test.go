@@ -162,6 +162,10 @@ func TestShortTTLOutlivesBusyNode(t *testing.T) {
 
 // All locks together cost one request in each third of the TTL, or one for each 1,000.
 func TestKeepalivesAreBatched(t *testing.T) {
+	thirds := 30
+	if testing.Short() {
+		thirds = 6
+	}
 	for locks, batches := range map[int]int{1: 1, 1000: 1, 2500: 3} {
 		t.Run(fmt.Sprint(locks), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
@@ -182,8 +186,7 @@ func TestKeepalivesAreBatched(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				const thirds = 30
-				time.Sleep(thirds * c.ttl() / 3)
+				time.Sleep(time.Duration(thirds) * c.ttl() / 3)
 				if got, most := len(f.sent("keepalive")), (thirds+1)*batches; got > most {
 					t.Errorf("%d keepalives in %d thirds of the TTL, want at most %d", got, thirds, most)
 				}
