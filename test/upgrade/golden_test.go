@@ -44,6 +44,13 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/6.log":           "8861a9c065e6391ebe5be67e24307510",
 	"sharding/systemgroup/testdata/formats/6.snapshot":      "9363bab8f79fdad97203bad01f06b324",
 	"sharding/systemgroup/testdata/formats/6.tests.json.gz": "7014ed8b4fc4dc3625f1fda9cfb02e7d",
+	"lease/testdata/formats/1.tests.json.gz":                "bf436aee5a7997505901002b2b5634ff",
+	"lease/testdata/formats/2.tests.json.gz":                "1d7364a0524196d5f7c6919df828d3ae",
+	"lease/testdata/formats/3.tests.json.gz":                "f383ddde70dabeee544b837fd3bf8210",
+	"lease/testdata/formats/4.tests.json.gz":                "07594b16f794185f88e61e5d9c12cb2e",
+	"lease/testdata/formats/5.tests.json.gz":                "fa6e61b4d5eb2161101a46ef00af1449",
+	"sharding/systemgroup/testdata/formats/4.tests.json.gz": "4226213689fa452a6ebb6ec7f3651156",
+	"sharding/systemgroup/testdata/formats/5.tests.json.gz": "963941a2c7a342fdb506367ab672905e",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {

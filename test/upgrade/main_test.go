@@ -27,16 +27,17 @@ type version struct {
 }
 
 var (
-	v010     = version{"v0.1.0", "5b7405b", 1}
-	format2  = version{"format2", "d7b6fb3", 2}
-	format3  = version{"format3", "e9b35a9", 3}
-	v020     = version{"v0.2.0", "49f3441", 4}
-	previous = version{"previous", "4852690", 5}
+	v010    = version{"v0.1.0", "5b7405b", 1}
+	format2 = version{"format2", "d7b6fb3", 2}
+	format3 = version{"format3", "e9b35a9", 3}
+	v020    = version{"v0.2.0", "49f3441", 4}
+	format5 = version{"format5", "4852690", 5}
+	v030    = version{"v0.3.0", "6d720d9d", 6}
 
 	// versions has one version for each released format. A new release adds one; none is ever removed.
-	versions = []version{v010, format2, format3, v020, previous}
+	versions = []version{v010, format2, format3, v020, format5, v030}
 	// rollingVersions can be upgraded node by node. The others need all nodes to stop once.
-	rollingVersions = []version{v020, previous}
+	rollingVersions = []version{v020, format5, v030}
 )
 
 // accessFormat is the first format with access tokens and rules.

@@ -21,11 +21,14 @@ import (
 
 // A cluster of a recent release is upgraded node by node, under load. No lock may have two holders, tokens must
 // grow, and all grants must stay, with either version as the leader. In between, nodes of both versions must serve
-// requests, grant multi-locks and move namespaces and replicas together. The Go client must work without
-// batches until the last node is upgraded, and use them afterwards.
+// requests, grant multi-locks and move namespaces and replicas together. If the release lacks batches, the Go
+// client must work without them until the last node is upgraded, and use them afterwards.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, v := range rollingVersions {
+		if v == format5 && !*runsAll {
+			continue // the tests of waiters and of slots upgrade this version node by node
+		}
 		t.Run(v.name, func(t *testing.T) {
 			t.Parallel()
 			testRollingUpgrade(t, v)
@@ -74,7 +77,7 @@ func testRollingUpgrade(t *testing.T, v version) {
 			c.change(client.Request{Method: "PUT", Path: "/v1/cluster/replicas", Body: object{"replicas": replicas}})
 		}
 		l.awaitProgress()
-		if i < 2 {
+		if i < 2 && v.format < lease.BatchFormat {
 			l.requireFallback()
 		}
 	}

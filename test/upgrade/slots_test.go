@@ -15,10 +15,10 @@ import (
 // has no slot.
 func TestSlotsBeginAfterARollingUpgrade(t *testing.T) {
 	t.Parallel()
-	old, current := previous.binary(t), proc.BuildBinary(t)
+	old, current := format5.binary(t), proc.BuildBinary(t)
 	c := newCluster(t, 3, "--groups", "2")
 	c.start(old, c.Nodes...)
-	c.awaitFormat(previous.format)
+	c.awaitFormat(format5.format)
 	gpus := lockPath("lab", "gpus")
 	acquire := func(key string, body object) client.Request {
 		r := post(gpus+"/acquire", body)

@@ -23,10 +23,10 @@ import (
 // leave nothing behind.
 func TestRollingUpgradeWithWaiters(t *testing.T) {
 	t.Parallel()
-	old, current := previous.binary(t), proc.BuildBinary(t)
+	old, current := format5.binary(t), proc.BuildBinary(t)
 	c, h := newCluster(t, 3, "--groups", "3"), newHistory()
 	c.start(old, c.Nodes...)
-	c.awaitFormat(previous.format)
+	c.awaitFormat(format5.format)
 	seed := soak.Seed(1)
 	t.Logf("seed of the waiters: %d", seed)
 	u := &waitingUpgrade{writer: writer{c, h, "old-"}, random: rand.New(rand.NewPCG(seed, 0))}

@@ -1,0 +1,102 @@
+package systemgroup
+
+import (
+	"bytes"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"lockd/consensus"
+	"lockd/internal/testing/recording"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// Each rule holds in the last format that had it, and not in the next one.
+func TestOldRulesEndWithTheirFormat(t *testing.T) {
+	for _, c := range []struct {
+		rule       string
+		lastFormat uint64
+		isFollowed func(s *StateMachine) bool
+	}{
+		{"oldLastStoreWins", 1, func(s *StateMachine) bool {
+			s.findNode(1).Store = "first"
+			return s.registerNode(&shardpb.Node{Id: 1, Name: "n1", Store: "second"}).Refused == ""
+		}},
+		{"oldLateCancels", 2, func(s *StateMachine) bool {
+			s.State.Groups = append(s.State.Groups, &shardpb.Group{Group: 9})
+			return s.dropGroup(9).Refused == ""
+		}},
+		{"oldUncountedTTLs", 2, func(s *StateMachine) bool {
+			b := testFounding()
+			b.LongestTtlMs, b.Nodes = 0, []*shardpb.Node{{Id: 1, Name: "n1", Format: s.State.Format}}
+			s.State = &shardpb.SystemState{}
+			s.bootstrap(b)
+			return !s.State.CountedAllTtls
+		}},
+		{"oldSerialChanges", 5, func(s *StateMachine) bool {
+			return s.blocksMove(&shardpb.Move{From: 1, To: 2}, 3, 4)
+		}},
+		{"oldLastingInvitations", 5, func(s *StateMachine) bool {
+			s.State.Invitations = []*shardpb.Invitation{{}}
+			s.replaceAuthority(&shardpb.Authority{KeyHash: []byte("new")})
+			return len(s.State.Invitations) > 0
+		}},
+		{"oldNoCountdowns", 5, func(s *StateMachine) bool {
+			key := &shardpb.LeaseKey{Number: 1, GraceMs: 60_000}
+			s.State.OldLeaseKeys = []*shardpb.LeaseKey{key}
+			s.countdowns[graceCountdown(key)] = time.Minute
+			return len(s.checkpointCommands(time.Second)) == 0
+		}},
+		{"oldNoLeaderPins", 5, func(s *StateMachine) bool {
+			s.config.BalanceAfter = time.Second
+			s.controller.now = s.controller.balancer.calmSince + time.Second
+			return !s.controller.mayBalance()
+		}},
+	} {
+		for _, format := range []uint64{c.lastFormat, c.lastFormat + 1} {
+			s, _, _ := founded(t)
+			s.State.Format = format
+			if got, want := c.isFollowed(s), format == c.lastFormat; got != want {
+				t.Errorf("format %d follows %s: %t, want %t", format, c.rule, got, want)
+			}
+		}
+	}
+}
+
+// TestRecordedLogs replays what the code of each release did, and compares the state after every entry.
+// test/upgrade records the files.
+func TestRecordedLogs(t *testing.T) {
+	paths, err := filepath.Glob("testdata/formats/*.json.gz")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no recordings: %v", err)
+	}
+	for _, path := range paths {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			logs, err := recording.Read(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, l := range logs {
+				replayRecorded(t, i, l)
+			}
+		})
+	}
+}
+
+func replayRecorded(t *testing.T, number int, l recording.Log) {
+	s := testSystem(routing.NewTopologyCache())
+	if l.Snapshot != nil {
+		install, err := s.Restore(bytes.NewReader(l.Snapshot))
+		if err != nil {
+			t.Fatalf("log %d: %v", number, err)
+		}
+		install()
+	}
+	for i, e := range l.Entries {
+		s.Apply(0, consensus.Entry{Index: e.Index, Term: e.Term, Data: e.Command})
+		if recording.Hash(shardpb.MustMarshal(s.State)) != e.StateHash {
+			t.Fatalf("log %d, entry %d gives another state under format %d", number, i, s.State.Format)
+		}
+	}
+}

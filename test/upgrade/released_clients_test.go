@@ -1,0 +1,33 @@
+//go:build upgrade
+
+package upgrade
+
+import (
+	"context"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/proc"
+	"lockd/lease"
+)
+
+// Programs that were written for v0.3.0 work against today's server, with the clients of that release and with today's.
+func TestReleasedClients(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--groups", "2")
+	c.start(proc.BuildBinary(t), c.Nodes...)
+	c.awaitFormat(lease.Format)
+	run := func(program string, args ...string) {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		cmd := exec.CommandContext(ctx, program, args...)
+		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
+		runCommand(t, cmd)
+	}
+	for _, source := range []string{proc.CommitSource(t, v030.commit), inRepository(t, ".")} {
+		run("python3", "-B", "testdata/program.py", source+"/client/python", c.Nodes[0].URL)
+		run("node", "testdata/program.mjs", source+"/client/js/src/index.js", c.Nodes[0].URL)
+	}
+}
