@@ -103,11 +103,11 @@ var volatile = regexp.MustCompile(`(` + strings.Join([]string{
 	// Texts for people.
 	`\.(detail|title|message)`,
 	// Times and measurements.
-	`\.(\w+_ms|(\w+_)?at|time|(\w+_)?seconds|per_second|bytes|applied|term|operations\.\d+\.count)`,
+	`\.(\w+_ms|(\w+_)?at|last_used_since|time|(\w+_)?seconds|per_second|bytes|applied|term|operations\.\d+\.count)`,
 	// A count that lags behind the changes of a group.
 	`\.groups\.\d+\.namespaces`,
 	// Random or opaque values. The scripts check most of them by using them in later steps.
-	`\.(lease|id|request_id|change|next|(\w+_)?tokens?|(\w+_)?index|invitation|authorities)`,
+	`\.(lease|id|token_id|request_id|change|next|(\w+_)?tokens?|(\w+_)?index|invitation|authorities)`,
 	// In audit lines: the client's port, and the id of an access token or a change.
 	`/\w+\.(address|remote)`, `(_token|cancel_change)/\w+\.target`,
 	// What each release changes.

@@ -19,6 +19,7 @@ var releases = []release{
 	{"v0.1.0", "5b7405b"},
 	{"v0.2.0", "49f3441"},
 	{"4852690", "4852690"},
+	{"v0.3.0", "6d720d9d"},
 }
 
 // releasesSince returns the release with a name and all later ones.
