@@ -61,7 +61,8 @@ func (d *mutationRun) runMutants(ctx context.Context, mutants []*mutant) (err er
 	killed, killable := counts[outcomeKilled], counts[outcomeKilled]+counts[outcomeSurvived]
 	fmt.Printf("\n%d of %d killed; %d more survived, explained; %d did not compile\n", killed, killable, counts[outcomeExplained], counts[outcomeDoesNotCompile])
 	if killable == 0 || 100*killed < d.wantedPercent*killable {
-		return errors.Join(err, fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, d.wantedPercent))
+		tooFew := fmt.Errorf("%d of %d mutants were killed, want %d %%", killed, killable, d.wantedPercent)
+		return errors.Join(err, tooFew)
 	}
 	return err
 }

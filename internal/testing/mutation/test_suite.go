@@ -156,7 +156,9 @@ var firstFailure = regexp.MustCompile(`(?m)^(--- FAIL: \S+|panic: test timed out
 
 // runTests runs one test of a binary, or all if test is "". It returns the name of the test that
 // failed or the reason of a crash, and "" if the tests pass.
-func (s *testSuite) runTests(ctx context.Context, tempDir, binary, mutantID, test string, timeout time.Duration) string {
+func (s *testSuite) runTests(
+	ctx context.Context, tempDir, binary, mutantID, test string, timeout time.Duration,
+) string {
 	pattern := "^" + strings.ReplaceAll(cmp.Or(regexp.QuoteMeta(test), ".*"), "/", "$/^") + "$"
 	cmd := exec.CommandContext(ctx, "sh", append([]string{
 		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
