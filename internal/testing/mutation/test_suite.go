@@ -135,8 +135,8 @@ func (s *testSuite) passWithoutMutant(ctx context.Context, d *mutationRun, test 
 // errDoesNotCompile is returned for a mutant that does not compile.
 var errDoesNotCompile = errors.New("does not compile")
 
-// compilerFlags save the time for inlining and debug information, and lift the limit on reported errors.
-const compilerFlags = "-gcflags=lockd/...=-l -dwarf=false -e"
+// compilerFlags omit debug information and report all errors. Inlining stays on, because tests count allocations.
+const compilerFlags = "-gcflags=lockd/...=-dwarf=false -e"
 
 // compile writes the test binary of the suite.
 func (s *testSuite) compile(ctx context.Context, binary, tags, overlay string) error {
@@ -163,6 +163,10 @@ func (s *testSuite) runTests(
 	cmd := exec.CommandContext(ctx, "sh", append([]string{
 		"-c", limitedMemory, binary, "-test.failfast", "-test.timeout=" + timeout.String(), "-test.run=" + pattern,
 	}, s.testArgs...)...)
+	if test == "" {
+		// The branches of the shared build can prevent inlining, and so add allocations while no mutant is active.
+		cmd.Args = append(cmd.Args, "-test.skip=Allocat")
+	}
 	// Tests keep their fixed seeds and quick sizes also when the soak runs this program.
 	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "TMPDIR="+tempDir, "SOAK_SEED=", mutantVariable+"="+mutantID)
 	out, err := cmd.CombinedOutput()
