@@ -104,7 +104,6 @@ var volatile = regexp.MustCompile(`(` + strings.Join([]string{
 	`\.(detail|title|message)`,
 	// Times and measurements.
 	`\.(\w+_ms|(\w+_)?at|last_used_since|time|(\w+_)?seconds|per_second|bytes|applied|term|operations\.\d+\.count)`,
-	`\.disk_free_bytes`,
 	// A count that lags behind the changes of a group.
 	`\.groups\.\d+\.namespaces`,
 	// Random or opaque values. The scripts check most of them by using them in later steps.
