@@ -103,7 +103,7 @@ func yamlToFlagValue(flag *pflag.Flag, node *yaml.Node) (string, error) {
 		node = node.Alias
 	}
 	_, isList := flag.Value.(pflag.SliceValue)
-	_, isPeers := flag.Value.(*PeerAddrs)
+	isPeers := flag.Value.Type() == new(PeerAddrs).Type() // the command may have wrapped the value
 	switch {
 	case !strings.HasPrefix(node.ShortTag(), "!!"):
 		return "", fmt.Errorf("lockd does not know the tag %s", node.Tag)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/binary"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -89,6 +90,19 @@ func TestFileErrorsNameTheLine(t *testing.T) {
 		_, err := loadConfig([]string{"--config", writeFile(t, text)}, nil)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.50q: got %v, want %q", text, err, want)
+		}
+	}
+}
+
+// The command wraps some flags, so a test of Config alone does not show that it reads every form of a value.
+func TestServeReadsListsAndMappings(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, nodes := range []string{"{n2: b:1, n3: c:1}", "[n2=b:1, n3=c:1]"} {
+		if err := os.WriteFile("lockd.yaml", []byte("allowed-hosts: [a, b]\ncluster: "+nodes), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, stderr := lockd(t, "serve", "--config=lockd.yaml"); !strings.Contains(stderr, "is not among n2, n3") {
+			t.Errorf("%s: %s", nodes, stderr)
 		}
 	}
 }

@@ -34,7 +34,9 @@ type Call struct {
 }
 
 // Error returns the text that both nodes log.
-func (*Call) Error() string { return "the caller and the node at this address belong to different clusters" }
+func (*Call) Error() string {
+	return "the caller and the node at this address belong to different clusters"
+}
 
 func loadRecord(store storage.Store) (r record, err error) {
 	if _, err := storage.LoadRecord(store, recordKey, &r); err != nil {
