@@ -1,6 +1,8 @@
 """The application of TestFrameworks. As a program, it sends itself one Celery task."""
 
 import os
+import sys
+import time
 
 import lockd
 
@@ -9,6 +11,12 @@ NAME = os.environ["LOCK_NAME"]
 client = lockd.Client(ttl=TTL)
 # With preloading, the master holds this lock when it forks.
 startup_lock = client.lock(NAME + "-startup")
+# uWSGI forks without resetting the GIL. If any thread waits for it at that moment, the worker hangs, with or without
+# lockd. So let the client's new threads go to sleep first.
+while "uwsgi" in sys.modules:
+    time.sleep(0.05)
+    if len(client._changed._waiters) == len(client._keepers):
+        break
 
 
 def outlast_rival(lock, **terms):
