@@ -124,6 +124,7 @@ func TestEveryCommandWithEachVerbAlone(t *testing.T) {
 
 // verbWalk is a secured node behind a proxy, which also sees the refusals that a command does not report.
 type verbWalk struct {
+	t      *testing.T // of the whole walk
 	admin  string
 	tokens map[string]string // by rule
 
@@ -139,7 +140,7 @@ func newVerbWalk(t *testing.T) *verbWalk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &verbWalk{admin: readAdminToken(t, dir), tokens: map[string]string{}}
+	w := &verbWalk{t: t, admin: readAdminToken(t, dir), tokens: map[string]string{}}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // one command replaces the CA
 	t.Cleanup(transport.CloseIdleConnections)
 	proxy := httptest.NewServer(&httputil.ReverseProxy{
@@ -206,7 +207,8 @@ func (w *verbWalk) expand(t *testing.T, variable string) string {
 		id, _, _ := access.ParseToken(w.asAdmin(t, "access", "token", "old", "read"))
 		return string(id)
 	case "url":
-		return testissuer.New(t).URL
+		// The node remembers the URL, so a later case must not get the same port.
+		return testissuer.New(w.t).URL
 	case "issuer":
 		const name = "old" // a second add replaces it
 		w.asAdmin(t, "access", "issuer", "add", name, "--url", w.expand(t, "url"), "--audience", "lockd")
