@@ -22,6 +22,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
+	"lockd/internal/cmdline"
 )
 
 // privateUmask makes all files of the process private to its user. The stored data
@@ -73,7 +74,7 @@ func commandAfterFlags(args []string) int {
 			break
 		}
 		if cmd := commands[word]; cmd != nil {
-			earlier, err := cli.Operands(args[:i], cmd.Flags(), cmd.PersistentFlags(), commands["serve"].Flags())
+			earlier, err := cmdline.Operands(args[:i], cmd.Flags(), cmd.PersistentFlags(), commands["serve"].Flags())
 			if len(earlier) == 0 && !errors.As(err, new(*pflag.ValueRequiredError)) {
 				return i
 			}

@@ -16,6 +16,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
+	"lockd/internal/cmdline"
 	"lockd/lease"
 	"lockd/sharding"
 	"lockd/sharding/routing"
@@ -68,10 +69,10 @@ func restoreCommand(f *pflag.FlagSet) cli.RunFunc {
 	for _, refused := range []string{"cluster", "join"} {
 		f.Lookup(refused).Hidden = true
 	}
-	cli.RecordUses(f, fromFlag, configFlag)
+	cmdline.RecordUses(f, fromFlag, configFlag)
 	return func(ctx context.Context, line *cli.Call) error {
-		line.WarnRepeated(fromFlag)
-		line.WarnRepeated(configFlag)
+		cmdline.WarnRepeated(line.Stderr, line.Flags, fromFlag)
+		cmdline.WarnRepeated(line.Stderr, line.Flags, configFlag)
 		if err := r.config.load(line.Flags, os.Environ()); err != nil {
 			return err
 		}

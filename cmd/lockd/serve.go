@@ -24,6 +24,7 @@ import (
 	"lockd/httpapi"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/cmdline"
 	"lockd/metrics"
 	"lockd/sharding"
 )
@@ -44,10 +45,10 @@ func withConfig(run func(ctx context.Context, c Config, stdout, stderr io.Writer
 	return func(flags *pflag.FlagSet) cli.RunFunc {
 		c := defaultConfig()
 		c.bindFlags(flags)
-		cli.RecordUses(flags, "cluster", configFlag)
+		cmdline.RecordUses(flags, "cluster", configFlag)
 		return func(ctx context.Context, line *cli.Call) error {
-			line.WarnRepeated("cluster")
-			line.WarnRepeated(configFlag)
+			cmdline.WarnRepeated(line.Stderr, line.Flags, "cluster")
+			cmdline.WarnRepeated(line.Stderr, line.Flags, configFlag)
 			if err := c.load(line.Flags, os.Environ()); err != nil {
 				return err
 			}

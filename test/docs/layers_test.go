@@ -21,7 +21,7 @@ var layers = [][]string{
 	{"httpapi/guard", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/oidc", "metrics"},
 	{"consensus/transport"},
-	{"internal/founding"},
+	{"internal/cmdline", "internal/founding"},
 	{"consensus/storage"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",

@@ -97,15 +97,3 @@ func editDistance(a, b string) int {
 	}
 	return d[len(a)][len(b)]
 }
-
-// Operands returns the words that are neither flags nor their values. It sets no flag.
-func Operands(words []string, flagSets ...*pflag.FlagSet) ([]string, error) {
-	all := pflag.NewFlagSet("", pflag.ContinueOnError)
-	all.Usage = func() {}
-	all.SetNormalizeFunc(flagSets[0].GetNormalizeFunc())
-	for _, flags := range flagSets {
-		all.AddFlagSet(flags)
-	}
-	err := all.ParseAll(words, func(*pflag.Flag, string) error { return nil })
-	return all.Args(), err
-}

@@ -7,11 +7,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"lockd/internal/cmdline"
 	"lockd/internal/literal"
 )
 
 // literalValue lets a flag of pflag accept the forms of package literal: "90d" and "5.0".
 type literalValue struct{ pflag.Value }
+
+func (v literalValue) Unwrap() pflag.Value { return v.Value }
 
 func (v literalValue) Set(text string) error {
 	if v.Type() == "duration" {
@@ -40,12 +43,11 @@ func AcceptLiterals(flags *pflag.FlagSet) {
 	})
 }
 
-// PlainValue undoes AcceptLiterals and RecordUses for one value. pflag needs its own types to leave a default of zero
-// out of the help.
+// PlainValue undoes AcceptLiterals and all other wrapping of one value. pflag needs its own types to leave a default
+// of zero out of the help.
 func PlainValue(value pflag.Value) pflag.Value {
-	value = withoutLiterals(value)
-	if recorded, ok := value.(*recordedValue); ok {
-		return recorded.Value
+	if wrapper, ok := value.(cmdline.Wrapper); ok {
+		return PlainValue(wrapper.Unwrap())
 	}
 	return value
 }

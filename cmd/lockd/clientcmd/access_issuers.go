@@ -16,6 +16,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 const issuerHelp = `Manage the issuers whose JWTs the cluster accepts in place of tokens, such as GitHub Actions or
@@ -52,7 +53,7 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 	f.StringVar(&a.request.NameClaim, "name-claim", "sub", "the `claim` that names the caller")
 	f.StringVar(&a.jwksFile, "jwks-file", "", "`file` with the issuer's public keys, if the nodes cannot fetch them")
 	f.StringVar(&a.caFile, "ca-file", "", "`file` with the CA certificate of the issuer's server; default: the system's CAs")
-	cli.RecordUses(f, issuerFlags...)
+	cmdline.RecordUses(f, issuerFlags...)
 
 	cmd := c.verb("issuer", "manage the issuers whose JWTs the cluster accepts", noArgsOrHelp, c.listIssuers)
 	cmd.Long = issuerHelp
@@ -64,7 +65,7 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 
 func (c *addIssuerCall) addIssuer(ctx context.Context) error {
 	for _, name := range issuerFlags {
-		c.WarnRepeated(name)
+		cmdline.WarnRepeated(c.Stderr, c.Flags, name)
 	}
 	switch {
 	case c.request.URL == "":

@@ -19,6 +19,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 	"lockd/internal/printable"
 )
 
@@ -61,7 +62,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		if err := checkOutput(line); err != nil {
 			return err
 		}
-		line.WarnEmpty()
+		cmdline.WarnEmpty(line.Stderr, line.Flags)
 		var httpClient *http.Client
 		if c.dataDir != "" {
 			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.

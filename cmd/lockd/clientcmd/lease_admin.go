@@ -20,6 +20,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 const leasesHelp = `List leases with the locks that they hold, or show one lease with all its locks and waits. ID is
@@ -48,7 +49,7 @@ func leasesCommand() *cobra.Command {
 	cmd := c.verb("leases [flags] [ID]", "list leases and what they hold, or show one", args, c.showLeases)
 	cmd.Long = leasesHelp
 	cmd.Flags().StringVar(&c.owner, "owner", "", "list only leases whose owner contains this `text`")
-	cli.RecordUses(cmd.Flags(), "owner")
+	cmdline.RecordUses(cmd.Flags(), "owner")
 	c.bindFlags(cmd.PersistentFlags())
 	end := c.verb("end ID --reason TEXT [--now]", "end a lease and take all its locks away",
 		cobra.ExactArgs(1), c.endLease)
@@ -85,7 +86,7 @@ func (c *leasesCall) showLeases(ctx context.Context) error {
 
 // listLeases prints all pages. The JSON also has the fields that api.Lease lacks.
 func (c *leasesCall) listLeases(ctx context.Context) error {
-	c.WarnRepeated("owner")
+	cmdline.WarnRepeated(c.Stderr, c.Flags, "owner")
 	query := url.Values{"limit": {strconv.Itoa(api.MaxPageItems)}}
 	if c.owner != "" {
 		query.Set("owner", c.owner)

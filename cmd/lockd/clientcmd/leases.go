@@ -21,6 +21,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 // lockOptions are the flags of the commands that take locks: which locks, how, and for
@@ -61,7 +62,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
-	cli.RecordUses(f, "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
+	cmdline.RecordUses(f, "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
 	o.nodes.bindFlags(f)
 }
 
@@ -355,7 +356,8 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 			return err
 		}
 		if isInUse {
-			c.Warnf("nothing was released: %s belongs to a lockd run, which releases it when its command exits",
+			cmdline.Warnf(c.Stderr,
+				"nothing was released: %s belongs to a lockd run, which releases it when its command exits",
 				leaseVariable)
 			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
 		}

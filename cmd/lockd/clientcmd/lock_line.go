@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 // The command lines of lockd run and lockd acquire can be valid, and still mean something else than they seem to: each
@@ -14,7 +15,7 @@ import (
 // checkLimits refuses a line that gives its locks different limits. The last one would apply to all, and admit too
 // many holders. Limits that all stand before the names, or all after them, override each other as other flags do.
 func checkLimits(line *cli.Call, names []string) error {
-	uses := line.Uses("limit")
+	uses := cmdline.Uses(line.Flags, "limit")
 	if len(names) == 1 || !uses.Differ() || uses[len(uses)-1].ArgsBefore == 0 || uses[0].ArgsBefore == len(names) {
 		return nil
 	}
@@ -24,23 +25,24 @@ func checkLimits(line *cli.Call, names []string) error {
 
 // warnOfSlips warns of the parts of a line that were probably meant otherwise.
 func warnOfSlips(line *cli.Call, names []string) {
-	line.WarnEmpty()
-	line.WarnRepeated("command")
+	cmdline.WarnEmpty(line.Stderr, line.Flags)
+	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	warnOfFlagsBetween(line, names)
 	warnOfCommandWords(line, names)
 }
 
 func warnOfFlagsBetween(line *cli.Call, names []string) {
-	isBetween := func(u cli.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
+	isBetween := func(u cmdline.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
 	for _, flag := range []string{"shared", "exclusive", "limit", "permits", "pool"} {
-		if slices.ContainsFunc(line.Uses(flag), isBetween) {
-			line.Warnf("--%s applies to all locks (%s); put it before them, or take each lock with its own command",
+		if slices.ContainsFunc(cmdline.Uses(line.Flags, flag), isBetween) {
+			cmdline.Warnf(line.Stderr,
+				"--%s applies to all locks (%s); put it before them, or take each lock with its own command",
 				flag, strings.Join(names, ", "))
 		}
 	}
 	for _, flag := range []string{"ttl", "hold", "wait", "owner"} {
-		if uses := line.Uses(flag); uses.Differ() && slices.ContainsFunc(uses, isBetween) {
-			line.Warnf("the last --%s applies to all locks (%s)", flag, strings.Join(names, ", "))
+		if uses := cmdline.Uses(line.Flags, flag); uses.Differ() && slices.ContainsFunc(uses, isBetween) {
+			cmdline.Warnf(line.Stderr, "the last --%s applies to all locks (%s)", flag, strings.Join(names, ", "))
 		}
 	}
 }
@@ -50,7 +52,7 @@ func warnOfCommandWords(line *cli.Call, names []string) {
 	const warning = "this takes the locks %s; %s, write: lockd run %s"
 	locks, words := strings.Join(names, ", "), line.Words[1:]
 	if dash := line.Flags.ArgsLenAtDash(); dash > 0 && dash < len(names) {
-		line.Warnf(warning, locks, "to run a command", shownLine(words, len(names)-dash))
+		cmdline.Warnf(line.Stderr, warning, locks, "to run a command", shownLine(words, len(names)-dash))
 		return
 	}
 	command := line.Args[len(names):]
@@ -61,7 +63,7 @@ func warnOfCommandWords(line *cli.Call, names []string) {
 		if _, err := findCommand(name); err == nil {
 			at := indexOfOperand(line, words, i)
 			meant := slices.Concat(words[:at], []string{"--"}, words[at:])
-			line.Warnf(warning, locks, "if "+name+" is the command", shownLine(meant, len(command)))
+			cmdline.Warnf(line.Stderr, warning, locks, "if "+name+" is the command", shownLine(meant, len(command)))
 			return
 		}
 	}
@@ -70,7 +72,7 @@ func warnOfCommandWords(line *cli.Call, names []string) {
 // indexOfOperand returns where line.Args[n] stands in words. A flag's value may have the same text.
 func indexOfOperand(line *cli.Call, words []string, n int) int {
 	for i := range words {
-		if operands, err := cli.Operands(words[:i+1], line.Flags); err == nil && len(operands) > n {
+		if operands, err := cmdline.Operands(words[:i+1], line.Flags); err == nil && len(operands) > n {
 			return i
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 // locksCommand is lockd locks: it shows the locks of one namespace, or of all.
@@ -29,7 +30,7 @@ func locksCommand(f *pflag.FlagSet) cli.RunFunc {
 		namespaces := []string{namespace}
 		if namespace == "" {
 			if len(c.Args) > 0 && prefix == "" {
-				c.Warnf("the namespace is empty, so all namespaces are listed")
+				cmdline.Warnf(c.Stderr, "the namespace is empty, so all namespaces are listed")
 			}
 			all, err := c.readPages(ctx, "/v1/namespaces", url.Values{})
 			if err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 	"lockd/internal/supervisor"
 )
 
@@ -59,7 +60,7 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 			"default: no limit")
 	cli.RefuseZero(f, "max-time", "the command could not run; leave the flag out for no limit")
 	o.bindFlockFlags(f)
-	cli.RecordUses(f, "exclusive", "hold", "command")
+	cmdline.RecordUses(f, "exclusive", "hold", "command")
 	return o.run
 }
 

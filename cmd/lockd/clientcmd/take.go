@@ -15,6 +15,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 // takeCall is a call of lockd take.
@@ -34,7 +35,7 @@ func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 	f.BoolVar(&c.now, "now", false, "free the lock immediately, even though its holder may still be working")
 	f.Uint64Var(&c.token, "token", 0, "take the lock only from the holder with this fencing `token`")
 	cli.RefuseZero(f, "token", "no holder has that token; leave the flag out to take the lock from all holders")
-	cli.RecordUses(f, "token")
+	cmdline.RecordUses(f, "token")
 	c.bindFlags(f)
 	return c.runnable(c.takeLock)
 }
@@ -47,7 +48,7 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 	if err != nil {
 		return cli.UsageError{Err: err}
 	}
-	c.WarnRepeated("token")
+	cmdline.WarnRepeated(c.Stderr, c.Flags, "token")
 	c.lock = name
 	var l api.LockState
 	if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {

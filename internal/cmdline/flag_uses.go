@@ -1,4 +1,5 @@
-package cli
+// Package cmdline finds out how a command line was typed, and warns if it probably does not mean what it says.
+package cmdline
 
 import (
 	"slices"
@@ -20,11 +21,16 @@ func (uses FlagUses) Differ() bool {
 	return slices.ContainsFunc(uses, func(u FlagUse) bool { return u.Value != uses[0].Value })
 }
 
+// Wrapper is a value of a flag that adds behaviour to another value.
+type Wrapper interface{ Unwrap() pflag.Value }
+
 type recordedValue struct {
 	pflag.Value
 	flags *pflag.FlagSet
 	uses  FlagUses
 }
+
+func (v *recordedValue) Unwrap() pflag.Value { return v.Value }
 
 func (v *recordedValue) Set(text string) error {
 	if err := v.Value.Set(text); err != nil {
@@ -43,17 +49,26 @@ func RecordUses(flags *pflag.FlagSet, names ...string) {
 }
 
 // Uses returns the occurrences of a flag, or nil if the command has no such flag. It panics without RecordUses.
-func (c *Call) Uses(name string) FlagUses {
-	flag := c.Flags.Lookup(name)
+func Uses(flags *pflag.FlagSet, name string) FlagUses {
+	flag := flags.Lookup(name)
 	if flag == nil {
 		return nil
 	}
-	return withoutLiterals(flag.Value).(*recordedValue).uses
+	for value := flag.Value; ; value = value.(Wrapper).Unwrap() {
+		if recorded, ok := value.(*recordedValue); ok {
+			return recorded.uses
+		}
+	}
 }
 
-// WarnRepeated warns if a flag has lost a value to a later one. It is for flags that look as if they could add up.
-func (c *Call) WarnRepeated(name string) {
-	if c.Uses(name).Differ() {
-		c.Warnf("--%s takes one value, so only the last one counts", name)
+// Operands returns the words that are neither flags nor their values. It sets no flag.
+func Operands(words []string, flagSets ...*pflag.FlagSet) ([]string, error) {
+	all := pflag.NewFlagSet("", pflag.ContinueOnError)
+	all.Usage = func() {}
+	all.SetNormalizeFunc(flagSets[0].GetNormalizeFunc())
+	for _, flags := range flagSets {
+		all.AddFlagSet(flags)
 	}
+	err := all.ParseAll(words, func(*pflag.Flag, string) error { return nil })
+	return all.Args(), err
 }
