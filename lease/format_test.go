@@ -26,6 +26,9 @@ func TestOldFormats(t *testing.T) {
 	}
 	for format := 1; format <= Format; format++ {
 		text, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.log", format))
+		if format == Format && os.IsNotExist(err) {
+			break // the newest format is recorded at its release; test/upgrade notices a deleted file
+		}
 		if err != nil {
 			t.Fatal(err)
 		}

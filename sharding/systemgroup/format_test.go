@@ -31,6 +31,9 @@ func TestOldFormatsOfTheSystemGroup(t *testing.T) {
 	}
 	for format := 1; format <= lease.Format; format++ {
 		log, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.log", format))
+		if format == lease.Format && os.IsNotExist(err) {
+			break // the newest format is recorded at its release; test/upgrade notices a deleted file
+		}
 		if err != nil {
 			t.Fatal(err)
 		}
