@@ -681,6 +681,8 @@ type Command struct {
 	//	*Command_TrimRegistrations
 	//	*Command_Batch
 	//	*Command_ForgetLanes
+	//	*Command_AgeRecords
+	//	*Command_CopyRecords
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1106,6 +1108,24 @@ func (x *Command) GetForgetLanes() *ForgetLanes {
 	return nil
 }
 
+func (x *Command) GetAgeRecords() *AgeRecords {
+	if x != nil {
+		if x, ok := x.Op.(*Command_AgeRecords); ok {
+			return x.AgeRecords
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCopyRecords() *CopyRecords {
+	if x != nil {
+		if x, ok := x.Op.(*Command_CopyRecords); ok {
+			return x.CopyRecords
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1246,6 +1266,14 @@ type Command_ForgetLanes struct {
 	ForgetLanes *ForgetLanes `protobuf:"bytes,57,opt,name=forget_lanes,json=forgetLanes,proto3,oneof"` // since format 6
 }
 
+type Command_AgeRecords struct {
+	AgeRecords *AgeRecords `protobuf:"bytes,80,opt,name=age_records,json=ageRecords,proto3,oneof"` // since format 7
+}
+
+type Command_CopyRecords struct {
+	CopyRecords *CopyRecords `protobuf:"bytes,81,opt,name=copy_records,json=copyRecords,proto3,oneof"` // since format 7
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1313,6 +1341,10 @@ func (*Command_TrimRegistrations) isCommand_Op() {}
 func (*Command_Batch) isCommand_Op() {}
 
 func (*Command_ForgetLanes) isCommand_Op() {}
+
+func (*Command_AgeRecords) isCommand_Op() {}
+
+func (*Command_CopyRecords) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -5157,8 +5189,10 @@ func (x *Move) GetRanges() []*HashRange {
 
 // Freeze takes the records in the ranges out of use, and keeps them for the export.
 type Freeze struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Move          *Move                  `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Move  *Move                  `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
+	// The exported range lacks remembered keys and lanes, because CopyRecords transfers them. Since format 7.
+	CopiesAhead   bool `protobuf:"varint,2,opt,name=copies_ahead,json=copiesAhead,proto3" json:"copies_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5200,6 +5234,169 @@ func (x *Freeze) GetMove() *Move {
 	return nil
 }
 
+func (x *Freeze) GetCopiesAhead() bool {
+	if x != nil {
+		return x.CopiesAhead
+	}
+	return false
+}
+
+// AgeRecords advances the clock by which keys and lanes expire (R37). Only a leader proposes it.
+type AgeRecords struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ClockNs int64                  `protobuf:"varint,1,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
+	// The serial number of the last record that the leader had stored when it read the clock.
+	LastSerial    int64 `protobuf:"varint,2,opt,name=last_serial,json=lastSerial,proto3" json:"last_serial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgeRecords) Reset() {
+	*x = AgeRecords{}
+	mi := &file_lease_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgeRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgeRecords) ProtoMessage() {}
+
+func (x *AgeRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgeRecords.ProtoReflect.Descriptor instead.
+func (*AgeRecords) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *AgeRecords) GetClockNs() int64 {
+	if x != nil {
+		return x.ClockNs
+	}
+	return 0
+}
+
+func (x *AgeRecords) GetLastSerial() int64 {
+	if x != nil {
+		return x.LastSerial
+	}
+	return 0
+}
+
+// CopyRecords is a chunk of the stream of keys and lanes that precedes the Imports of a move (R37).
+type CopyRecords struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Move       *Move                  `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
+	Stream     uint64                 `protobuf:"varint,2,opt,name=stream,proto3" json:"stream,omitempty"`                           // the term of the old group's leader
+	ChunkIndex uint64                 `protobuf:"varint,3,opt,name=chunk_index,json=chunkIndex,proto3" json:"chunk_index,omitempty"` // from 0
+	Chunk      []byte                 `protobuf:"bytes,4,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	// The chunks since the previous page form a snapshot. Only such a chunk has the remaining fields.
+	EndsPage      bool                `protobuf:"varint,5,opt,name=ends_page,json=endsPage,proto3" json:"ends_page,omitempty"`
+	DeletedKeys   []*RememberedKeyRef `protobuf:"bytes,6,rep,name=deleted_keys,json=deletedKeys,proto3" json:"deleted_keys,omitempty"`
+	IsCaughtUp    bool                `protobuf:"varint,7,opt,name=is_caught_up,json=isCaughtUp,proto3" json:"is_caught_up,omitempty"` // it is time to freeze the ranges
+	IsLast        bool                `protobuf:"varint,8,opt,name=is_last,json=isLast,proto3" json:"is_last,omitempty"`               // the ranges are frozen, and nothing is left to copy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyRecords) Reset() {
+	*x = CopyRecords{}
+	mi := &file_lease_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyRecords) ProtoMessage() {}
+
+func (x *CopyRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyRecords.ProtoReflect.Descriptor instead.
+func (*CopyRecords) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *CopyRecords) GetMove() *Move {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *CopyRecords) GetStream() uint64 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
+}
+
+func (x *CopyRecords) GetChunkIndex() uint64 {
+	if x != nil {
+		return x.ChunkIndex
+	}
+	return 0
+}
+
+func (x *CopyRecords) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+func (x *CopyRecords) GetEndsPage() bool {
+	if x != nil {
+		return x.EndsPage
+	}
+	return false
+}
+
+func (x *CopyRecords) GetDeletedKeys() []*RememberedKeyRef {
+	if x != nil {
+		return x.DeletedKeys
+	}
+	return nil
+}
+
+func (x *CopyRecords) GetIsCaughtUp() bool {
+	if x != nil {
+		return x.IsCaughtUp
+	}
+	return false
+}
+
+func (x *CopyRecords) GetIsLast() bool {
+	if x != nil {
+		return x.IsLast
+	}
+	return false
+}
+
 // Import sends a chunk of the exported range to the new group, which keeps it apart from
 // the records in use. Chunks arrive in order.
 type Import struct {
@@ -5217,7 +5414,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5426,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5439,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Import) GetMove() *Move {
@@ -5292,7 +5489,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5501,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5514,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -5351,7 +5548,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5363,7 +5560,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5376,7 +5573,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -5396,7 +5593,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5605,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5618,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -5441,7 +5638,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5650,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5663,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -5543,7 +5740,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5752,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5765,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Result) GetCode() Code {
@@ -5884,7 +6081,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5896,7 +6093,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5909,7 +6106,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{66}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -6002,7 +6199,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6014,7 +6211,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6027,7 +6224,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{67}
+	return file_lease_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -6133,7 +6330,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6145,7 +6342,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6158,7 +6355,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{68}
+	return file_lease_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -6262,7 +6459,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6274,7 +6471,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6287,7 +6484,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{69}
+	return file_lease_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -6466,7 +6663,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6478,7 +6675,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6491,7 +6688,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{70}
+	return file_lease_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -6614,7 +6811,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6626,7 +6823,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6639,7 +6836,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{71}
+	return file_lease_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6736,7 +6933,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xba\x14\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xbb\x15\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -6785,7 +6982,10 @@ const file_lease_proto_rawDesc = "" +
 	"\x11forget_lost_locks\x18' \x01(\v2\x1f.lockd.lease.v1.ForgetLostLocksH\x00R\x0fforgetLostLocks\x12R\n" +
 	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrations\x12-\n" +
 	"\x05batch\x188 \x01(\v2\x15.lockd.lease.v1.BatchH\x00R\x05batch\x12@\n" +
-	"\fforget_lanes\x189 \x01(\v2\x1b.lockd.lease.v1.ForgetLanesH\x00R\vforgetLanesB\x04\n" +
+	"\fforget_lanes\x189 \x01(\v2\x1b.lockd.lease.v1.ForgetLanesH\x00R\vforgetLanes\x12=\n" +
+	"\vage_records\x18P \x01(\v2\x1a.lockd.lease.v1.AgeRecordsH\x00R\n" +
+	"ageRecords\x12@\n" +
+	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecordsB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -7087,9 +7287,26 @@ const file_lease_proto_rawDesc = "" +
 	"\x12ContinueUnfinished\"Q\n" +
 	"\x04Move\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x06R\x06number\x121\n" +
-	"\x06ranges\x18\x02 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\"2\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\"U\n" +
 	"\x06Freeze\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xa6\x01\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\x12!\n" +
+	"\fcopies_ahead\x18\x02 \x01(\bR\vcopiesAhead\"H\n" +
+	"\n" +
+	"AgeRecords\x12\x19\n" +
+	"\bclock_ns\x18\x01 \x01(\x03R\aclockNs\x12\x1f\n" +
+	"\vlast_serial\x18\x02 \x01(\x03R\n" +
+	"lastSerial\"\xa3\x02\n" +
+	"\vCopyRecords\x12(\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\x04R\x06stream\x12\x1f\n" +
+	"\vchunk_index\x18\x03 \x01(\x04R\n" +
+	"chunkIndex\x12\x14\n" +
+	"\x05chunk\x18\x04 \x01(\fR\x05chunk\x12\x1b\n" +
+	"\tends_page\x18\x05 \x01(\bR\bendsPage\x12C\n" +
+	"\fdeleted_keys\x18\x06 \x03(\v2 .lockd.lease.v1.RememberedKeyRefR\vdeletedKeys\x12 \n" +
+	"\fis_caught_up\x18\a \x01(\bR\n" +
+	"isCaughtUp\x12\x17\n" +
+	"\ais_last\x18\b \x01(\bR\x06isLast\"\xa6\x01\n" +
 	"\x06Import\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\x12\x1f\n" +
 	"\vchunk_index\x18\x02 \x01(\x04R\n" +
@@ -7338,7 +7555,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -7408,18 +7625,20 @@ var file_lease_proto_goTypes = []any{
 	(*ContinueUnfinished)(nil),    // 65: lockd.lease.v1.ContinueUnfinished
 	(*Move)(nil),                  // 66: lockd.lease.v1.Move
 	(*Freeze)(nil),                // 67: lockd.lease.v1.Freeze
-	(*Import)(nil),                // 68: lockd.lease.v1.Import
-	(*Activate)(nil),              // 69: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 70: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 71: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 72: lockd.lease.v1.Discard
-	(*Result)(nil),                // 73: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 74: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 75: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 76: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 77: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 78: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 79: lockd.lease.v1.Event
+	(*AgeRecords)(nil),            // 68: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 69: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 70: lockd.lease.v1.Import
+	(*Activate)(nil),              // 71: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 72: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 73: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 74: lockd.lease.v1.Discard
+	(*Result)(nil),                // 75: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 76: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 77: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 78: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 79: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 80: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 81: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -7443,11 +7662,11 @@ var file_lease_proto_depIdxs = []int32{
 	43,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
 	45,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
 	67,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	68,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	69,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	70,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	71,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	72,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	70,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	71,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	72,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	73,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	74,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
 	65,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
 	51,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
 	52,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
@@ -7459,105 +7678,109 @@ var file_lease_proto_depIdxs = []int32{
 	48,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
 	26,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
 	28,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	13,  // 37: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	13,  // 38: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 39: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	16,  // 40: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 41: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	16,  // 42: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	18,  // 43: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	19,  // 44: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 45: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	24,  // 46: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	22,  // 47: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	11,  // 48: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	74,  // 49: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	16,  // 50: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	27,  // 51: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
-	0,   // 52: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 53: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	29,  // 54: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
-	6,   // 55: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 56: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	31,  // 57: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 58: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	33,  // 59: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	20,  // 60: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	33,  // 61: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 62: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	35,  // 63: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 64: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 65: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	37,  // 66: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 67: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	33,  // 68: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	33,  // 69: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	35,  // 70: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	19,  // 71: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	41,  // 72: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	44,  // 73: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	74,  // 74: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	46,  // 75: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	46,  // 76: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	46,  // 77: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 78: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	19,  // 79: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 80: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	64,  // 81: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	53,  // 82: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 83: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 84: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	57,  // 85: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 86: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	61,  // 87: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	62,  // 88: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	60,  // 89: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	38,  // 90: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	59,  // 91: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	64,  // 92: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	57,  // 93: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	64,  // 94: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	13,  // 95: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	66,  // 96: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	66,  // 97: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	66,  // 98: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	66,  // 99: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	66,  // 100: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	66,  // 101: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 102: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	74,  // 103: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	74,  // 104: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 105: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 106: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19,  // 107: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	33,  // 108: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	77,  // 109: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	53,  // 110: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	46,  // 111: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	64,  // 112: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	24,  // 113: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	30,  // 114: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	21,  // 115: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
-	0,   // 116: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 117: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 118: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 119: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 120: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 121: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	75,  // 122: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	76,  // 123: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	76,  // 124: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	75,  // 125: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	8,   // 126: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	74,  // 127: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	74,  // 128: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 129: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 130: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	131, // [131:131] is the sub-list for method output_type
-	131, // [131:131] is the sub-list for method input_type
-	131, // [131:131] is the sub-list for extension type_name
-	131, // [131:131] is the sub-list for extension extendee
-	0,   // [0:131] is the sub-list for field type_name
+	68,  // 37: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	69,  // 38: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	13,  // 39: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	13,  // 40: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 41: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	16,  // 42: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 43: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	16,  // 44: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	18,  // 45: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	19,  // 46: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 47: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	24,  // 48: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	22,  // 49: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	11,  // 50: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	76,  // 51: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	16,  // 52: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	27,  // 53: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 54: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 55: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	29,  // 56: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	6,   // 57: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 58: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	31,  // 59: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 60: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	33,  // 61: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	20,  // 62: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	33,  // 63: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 64: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	35,  // 65: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 66: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 67: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	37,  // 68: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 69: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	33,  // 70: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	33,  // 71: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	35,  // 72: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	19,  // 73: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	41,  // 74: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	44,  // 75: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	76,  // 76: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	46,  // 77: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	46,  // 78: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	46,  // 79: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 80: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	19,  // 81: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 82: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	64,  // 83: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	53,  // 84: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 85: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 86: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	57,  // 87: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 88: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	61,  // 89: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	62,  // 90: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	60,  // 91: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	38,  // 92: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	59,  // 93: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	64,  // 94: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	57,  // 95: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	64,  // 96: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	13,  // 97: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	66,  // 98: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	66,  // 99: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	64,  // 100: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	66,  // 101: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	66,  // 102: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	66,  // 103: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	66,  // 104: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	66,  // 105: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 106: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	76,  // 107: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	76,  // 108: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 109: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 110: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	19,  // 111: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	33,  // 112: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	79,  // 113: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	53,  // 114: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	46,  // 115: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	64,  // 116: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	24,  // 117: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	30,  // 118: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	21,  // 119: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	0,   // 120: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 121: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 122: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 123: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 124: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 125: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	77,  // 126: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	78,  // 127: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	78,  // 128: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	77,  // 129: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	8,   // 130: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	76,  // 131: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	76,  // 132: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 133: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 134: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	135, // [135:135] is the sub-list for method output_type
+	135, // [135:135] is the sub-list for method input_type
+	135, // [135:135] is the sub-list for extension type_name
+	135, // [135:135] is the sub-list for extension extendee
+	0,   // [0:135] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -7600,18 +7823,20 @@ func file_lease_proto_init() {
 		(*Command_TrimRegistrations)(nil),
 		(*Command_Batch)(nil),
 		(*Command_ForgetLanes)(nil),
+		(*Command_AgeRecords)(nil),
+		(*Command_CopyRecords)(nil),
 	}
 	file_lease_proto_msgTypes[42].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[46].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[67].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[70].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[69].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[72].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   72,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -6321,7 +6321,8 @@ type Move struct {
 	Change        uint64                 `protobuf:"varint,6,opt,name=change,proto3" json:"change,omitempty"`
 	ChunkCount    uint64                 `protobuf:"varint,7,opt,name=chunk_count,json=chunkCount,proto3" json:"chunk_count,omitempty"` // COMMITTED: for the check by Activate
 	Checksum      uint64                 `protobuf:"fixed64,8,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	Namespaces    uint64                 `protobuf:"varint,9,opt,name=namespaces,proto3" json:"namespaces,omitempty"` // in the ranges when the move was opened
+	Namespaces    uint64                 `protobuf:"varint,9,opt,name=namespaces,proto3" json:"namespaces,omitempty"`                       // in the ranges when the move was opened
+	CopiesAhead   bool                   `protobuf:"varint,10,opt,name=copies_ahead,json=copiesAhead,proto3" json:"copies_ahead,omitempty"` // keys and lanes are copied before the freeze; since format 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6417,6 +6418,13 @@ func (x *Move) GetNamespaces() uint64 {
 		return x.Namespaces
 	}
 	return 0
+}
+
+func (x *Move) GetCopiesAhead() bool {
+	if x != nil {
+		return x.CopiesAhead
+	}
+	return false
 }
 
 type OpenMove struct {
@@ -7616,8 +7624,9 @@ func (x *CountQuery) GetMaxRecords() uint64 {
 type Count struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespaces    uint64                 `protobuf:"varint,1,opt,name=namespaces,proto3" json:"namespaces,omitempty"`
-	Ranges        []*leasepb.HashRange   `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`    // the counted ranges
-	Records       uint64                 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"` // locks, leases and idempotency keys
+	Ranges        []*leasepb.HashRange   `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"`                               // the counted ranges
+	Records       uint64                 `protobuf:"varint,3,opt,name=records,proto3" json:"records,omitempty"`                            // locks, leases and idempotency keys
+	CopiesAhead   bool                   `protobuf:"varint,4,opt,name=copies_ahead,json=copiesAhead,proto3" json:"copies_ahead,omitempty"` // for Move; records then has no keys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7673,11 +7682,20 @@ func (x *Count) GetRecords() uint64 {
 	return 0
 }
 
+func (x *Count) GetCopiesAhead() bool {
+	if x != nil {
+		return x.CopiesAhead
+	}
+	return false
+}
+
 // ExportedChunkQuery requests a chunk of the range that a group has frozen for a move.
 type ExportedChunkQuery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Move          uint64                 `protobuf:"varint,1,opt,name=move,proto3" json:"move,omitempty"`
-	ChunkIndex    uint64                 `protobuf:"varint,2,opt,name=chunk_index,json=chunkIndex,proto3" json:"chunk_index,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Move       uint64                 `protobuf:"varint,1,opt,name=move,proto3" json:"move,omitempty"`
+	ChunkIndex uint64                 `protobuf:"varint,2,opt,name=chunk_index,json=chunkIndex,proto3" json:"chunk_index,omitempty"`
+	// The ranges of the move, to query its stream of keys and lanes instead. Since format 7.
+	RecordsOf     []*leasepb.HashRange `protobuf:"bytes,3,rep,name=records_of,json=recordsOf,proto3" json:"records_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7726,12 +7744,20 @@ func (x *ExportedChunkQuery) GetChunkIndex() uint64 {
 	return 0
 }
 
+func (x *ExportedChunkQuery) GetRecordsOf() []*leasepb.HashRange {
+	if x != nil {
+		return x.RecordsOf
+	}
+	return nil
+}
+
 type ExportedChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	ChunkCount    uint64                 `protobuf:"varint,2,opt,name=chunk_count,json=chunkCount,proto3" json:"chunk_count,omitempty"`
 	Checksum      uint64                 `protobuf:"fixed64,3,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	Format        uint64                 `protobuf:"varint,4,opt,name=format,proto3" json:"format,omitempty"` // needed to decode the chunk
+	Format        uint64                 `protobuf:"varint,4,opt,name=format,proto3" json:"format,omitempty"`  // needed to decode the chunk
+	Records       *leasepb.CopyRecords   `protobuf:"bytes,5,opt,name=records,proto3" json:"records,omitempty"` // for records_of; absent if the stream is lost
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7792,6 +7818,13 @@ func (x *ExportedChunk) GetFormat() uint64 {
 		return x.Format
 	}
 	return 0
+}
+
+func (x *ExportedChunk) GetRecords() *leasepb.CopyRecords {
+	if x != nil {
+		return x.Records
+	}
+	return nil
 }
 
 // BackupQuery requests a data group's part of a backup. All groups are copied in a state
@@ -8440,7 +8473,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x06change\x18\x01 \x01(\x04R\x06change\x120\n" +
 	"\x06groups\x18\x02 \x03(\v2\x18.lockd.sharding.v1.GroupR\x06groups\"!\n" +
 	"\tDropGroup\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\x04R\x05group\"\x9e\x02\n" +
+	"\x05group\x18\x01 \x01(\x04R\x05group\"\xc1\x02\n" +
 	"\x04Move\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
@@ -8453,7 +8486,9 @@ const file_shard_proto_rawDesc = "" +
 	"\bchecksum\x18\b \x01(\x06R\bchecksum\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\t \x01(\x04R\n" +
-	"namespaces\"7\n" +
+	"namespaces\x12!\n" +
+	"\fcopies_ahead\x18\n" +
+	" \x01(\bR\vcopiesAhead\"7\n" +
 	"\bOpenMove\x12+\n" +
 	"\x04move\x18\x01 \x01(\v2\x17.lockd.sharding.v1.MoveR\x04move\"\xaa\x01\n" +
 	"\aEndMove\x12\x16\n" +
@@ -8555,23 +8590,27 @@ const file_shard_proto_rawDesc = "" +
 	"CountQuery\x121\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x1f\n" +
 	"\vmax_records\x18\x02 \x01(\x04R\n" +
-	"maxRecords\"t\n" +
+	"maxRecords\"\x97\x01\n" +
 	"\x05Count\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x01(\x04R\n" +
 	"namespaces\x121\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x18\n" +
-	"\arecords\x18\x03 \x01(\x04R\arecords\"I\n" +
+	"\arecords\x18\x03 \x01(\x04R\arecords\x12!\n" +
+	"\fcopies_ahead\x18\x04 \x01(\bR\vcopiesAhead\"\x83\x01\n" +
 	"\x12ExportedChunkQuery\x12\x12\n" +
 	"\x04move\x18\x01 \x01(\x04R\x04move\x12\x1f\n" +
 	"\vchunk_index\x18\x02 \x01(\x04R\n" +
-	"chunkIndex\"z\n" +
+	"chunkIndex\x128\n" +
+	"\n" +
+	"records_of\x18\x03 \x03(\v2\x19.lockd.lease.v1.HashRangeR\trecordsOf\"\xb1\x01\n" +
 	"\rExportedChunk\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12\x1f\n" +
 	"\vchunk_count\x18\x02 \x01(\x04R\n" +
 	"chunkCount\x12\x1a\n" +
 	"\bchecksum\x18\x03 \x01(\x06R\bchecksum\x12\x16\n" +
-	"\x06format\x18\x04 \x01(\x04R\x06format\"\x93\x01\n" +
+	"\x06format\x18\x04 \x01(\x04R\x06format\x125\n" +
+	"\arecords\x18\x05 \x01(\v2\x1b.lockd.lease.v1.CopyRecordsR\arecords\"\x93\x01\n" +
 	"\vBackupQuery\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x04R\x06backup\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\x121\n" +
@@ -8772,6 +8811,7 @@ var file_shard_proto_goTypes = []any{
 	(*leasepb.HashRange)(nil),        // 110: lockd.lease.v1.HashRange
 	(*leasepb.LockRef)(nil),          // 111: lockd.lease.v1.LockRef
 	(*leasepb.LostLock)(nil),         // 112: lockd.lease.v1.LostLock
+	(*leasepb.CopyRecords)(nil),      // 113: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
 	17,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -8916,12 +8956,14 @@ var file_shard_proto_depIdxs = []int32{
 	64,  // 139: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
 	110, // 140: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
 	110, // 141: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	6,   // 142: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	143, // [143:143] is the sub-list for method output_type
-	143, // [143:143] is the sub-list for method input_type
-	143, // [143:143] is the sub-list for extension type_name
-	143, // [143:143] is the sub-list for extension extendee
-	0,   // [0:143] is the sub-list for field type_name
+	110, // 142: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	113, // 143: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 144: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	145, // [145:145] is the sub-list for method output_type
+	145, // [145:145] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
