@@ -681,6 +681,7 @@ type Command struct {
 	//	*Command_TrimRegistrations
 	//	*Command_Batch
 	//	*Command_ForgetLanes
+	//	*Command_KeepGrants
 	//	*Command_AgeRecords
 	//	*Command_CopyRecords
 	Op            isCommand_Op `protobuf_oneof:"op"`
@@ -1108,6 +1109,15 @@ func (x *Command) GetForgetLanes() *ForgetLanes {
 	return nil
 }
 
+func (x *Command) GetKeepGrants() *KeepGrants {
+	if x != nil {
+		if x, ok := x.Op.(*Command_KeepGrants); ok {
+			return x.KeepGrants
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetAgeRecords() *AgeRecords {
 	if x != nil {
 		if x, ok := x.Op.(*Command_AgeRecords); ok {
@@ -1266,6 +1276,10 @@ type Command_ForgetLanes struct {
 	ForgetLanes *ForgetLanes `protobuf:"bytes,57,opt,name=forget_lanes,json=forgetLanes,proto3,oneof"` // since format 6
 }
 
+type Command_KeepGrants struct {
+	KeepGrants *KeepGrants `protobuf:"bytes,64,opt,name=keep_grants,json=keepGrants,proto3,oneof"` // since format 7
+}
+
 type Command_AgeRecords struct {
 	AgeRecords *AgeRecords `protobuf:"bytes,80,opt,name=age_records,json=ageRecords,proto3,oneof"` // since format 7
 }
@@ -1341,6 +1355,8 @@ func (*Command_TrimRegistrations) isCommand_Op() {}
 func (*Command_Batch) isCommand_Op() {}
 
 func (*Command_ForgetLanes) isCommand_Op() {}
+
+func (*Command_KeepGrants) isCommand_Op() {}
 
 func (*Command_AgeRecords) isCommand_Op() {}
 
@@ -2418,6 +2434,60 @@ func (x *ForgetLostLocks) GetGrants() []*Grant {
 	return nil
 }
 
+// KeepGrants makes sure that no Cancel or withdrawal takes back some grants of one namespace. The home group of the
+// lease sends it before ForgetLostLocks (R24). The result has those of the grants that the lease still holds.
+type KeepGrants struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Grants        []*Grant               `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepGrants) Reset() {
+	*x = KeepGrants{}
+	mi := &file_lease_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepGrants) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepGrants) ProtoMessage() {}
+
+func (x *KeepGrants) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepGrants.ProtoReflect.Descriptor instead.
+func (*KeepGrants) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *KeepGrants) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *KeepGrants) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
 // Batch has the operations of a client's batch that belong to one group. They are independent, and are applied in
 // order. Its lane takes the place of Command.key and Command.request (R31).
 type Batch struct {
@@ -2433,7 +2503,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +2515,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +2528,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Batch) GetLane() []byte {
@@ -2522,7 +2592,7 @@ type BatchOperation struct {
 
 func (x *BatchOperation) Reset() {
 	*x = BatchOperation{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2534,7 +2604,7 @@ func (x *BatchOperation) String() string {
 func (*BatchOperation) ProtoMessage() {}
 
 func (x *BatchOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2547,7 +2617,7 @@ func (x *BatchOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOperation.ProtoReflect.Descriptor instead.
 func (*BatchOperation) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BatchOperation) GetPosition() uint32 {
@@ -2651,7 +2721,7 @@ type ForgetLanes struct {
 
 func (x *ForgetLanes) Reset() {
 	*x = ForgetLanes{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2663,7 +2733,7 @@ func (x *ForgetLanes) String() string {
 func (*ForgetLanes) ProtoMessage() {}
 
 func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2676,7 +2746,7 @@ func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLanes.ProtoReflect.Descriptor instead.
 func (*ForgetLanes) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ForgetLanes) GetLanes() []*LaneRef {
@@ -2696,7 +2766,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +2778,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +2791,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LaneRef) GetLane() []byte {
@@ -2757,7 +2827,7 @@ type BatchOutcome struct {
 
 func (x *BatchOutcome) Reset() {
 	*x = BatchOutcome{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2839,7 @@ func (x *BatchOutcome) String() string {
 func (*BatchOutcome) ProtoMessage() {}
 
 func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2852,7 @@ func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOutcome.ProtoReflect.Descriptor instead.
 func (*BatchOutcome) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BatchOutcome) GetCode() Code {
@@ -2859,7 +2929,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +2941,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +2954,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -2942,7 +3012,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2954,7 +3024,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2967,7 +3037,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Release) GetLease() []byte {
@@ -3066,7 +3136,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3078,7 +3148,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3091,7 +3161,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -3126,7 +3196,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3208,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3221,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -3198,7 +3268,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3280,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3293,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -3287,7 +3357,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3369,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3382,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -3384,7 +3454,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3396,7 +3466,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3409,7 +3479,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -3452,7 +3522,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3464,7 +3534,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3477,7 +3547,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -3520,7 +3590,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3602,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3615,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -3607,7 +3677,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3689,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3702,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -3653,7 +3723,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3665,7 +3735,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3678,7 +3748,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -3717,7 +3787,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +3799,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +3812,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -3798,7 +3868,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3880,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3893,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -3845,7 +3915,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3927,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +3940,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -3912,7 +3982,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +3994,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4007,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -3958,7 +4028,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3970,7 +4040,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4053,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -4018,7 +4088,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4030,7 +4100,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4043,7 +4113,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -4065,7 +4135,7 @@ type TrimRegistrations struct {
 
 func (x *TrimRegistrations) Reset() {
 	*x = TrimRegistrations{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4147,7 @@ func (x *TrimRegistrations) String() string {
 func (*TrimRegistrations) ProtoMessage() {}
 
 func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4160,7 @@ func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
 func (*TrimRegistrations) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
@@ -4132,7 +4202,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4214,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4227,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -4231,7 +4301,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4243,7 +4313,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4256,7 +4326,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -4300,7 +4370,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4312,7 +4382,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4325,7 +4395,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -4361,7 +4431,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4373,7 +4443,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4386,7 +4456,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -4415,7 +4485,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4427,7 +4497,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4440,7 +4510,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -4489,7 +4559,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4571,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4584,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -4569,7 +4639,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4581,7 +4651,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4594,7 +4664,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -4614,7 +4684,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4626,7 +4696,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4639,7 +4709,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -4659,7 +4729,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4671,7 +4741,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4684,7 +4754,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -4716,7 +4786,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4728,7 +4798,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4741,7 +4811,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -4790,7 +4860,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4802,7 +4872,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4815,7 +4885,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -4843,7 +4913,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4855,7 +4925,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4868,7 +4938,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4895,7 +4965,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4907,7 +4977,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4920,7 +4990,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -4947,7 +5017,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5029,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5042,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -4999,7 +5069,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5011,7 +5081,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5024,7 +5094,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -5045,7 +5115,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5127,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5140,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -5104,7 +5174,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5186,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5199,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -5145,7 +5215,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5157,7 +5227,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5170,7 +5240,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5199,7 +5269,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5211,7 +5281,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5224,7 +5294,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -5253,7 +5323,7 @@ type AgeRecords struct {
 
 func (x *AgeRecords) Reset() {
 	*x = AgeRecords{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +5335,7 @@ func (x *AgeRecords) String() string {
 func (*AgeRecords) ProtoMessage() {}
 
 func (x *AgeRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5278,7 +5348,7 @@ func (x *AgeRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeRecords.ProtoReflect.Descriptor instead.
 func (*AgeRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AgeRecords) GetClockNs() int64 {
@@ -5313,7 +5383,7 @@ type CopyRecords struct {
 
 func (x *CopyRecords) Reset() {
 	*x = CopyRecords{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5325,7 +5395,7 @@ func (x *CopyRecords) String() string {
 func (*CopyRecords) ProtoMessage() {}
 
 func (x *CopyRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5338,7 +5408,7 @@ func (x *CopyRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRecords.ProtoReflect.Descriptor instead.
 func (*CopyRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CopyRecords) GetMove() *Move {
@@ -5414,7 +5484,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5426,7 +5496,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5439,7 +5509,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Import) GetMove() *Move {
@@ -5489,7 +5559,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5501,7 +5571,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5514,7 +5584,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -5548,7 +5618,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5560,7 +5630,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5573,7 +5643,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -5593,7 +5663,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5675,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5688,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -5638,7 +5708,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5650,7 +5720,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5663,7 +5733,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{66}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -5740,7 +5810,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +5822,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +5835,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{67}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Result) GetCode() Code {
@@ -6081,7 +6151,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6093,7 +6163,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6106,7 +6176,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{68}
+	return file_lease_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -6199,7 +6269,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6211,7 +6281,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6224,7 +6294,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{69}
+	return file_lease_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -6330,7 +6400,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6412,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6425,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{70}
+	return file_lease_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -6459,7 +6529,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6471,7 +6541,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6484,7 +6554,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{71}
+	return file_lease_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -6663,7 +6733,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6675,7 +6745,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6688,7 +6758,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{72}
+	return file_lease_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -6811,7 +6881,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6823,7 +6893,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6836,7 +6906,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{73}
+	return file_lease_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6933,7 +7003,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xbb\x15\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xfa\x15\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -6983,6 +7053,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x12trim_registrations\x187 \x01(\v2!.lockd.lease.v1.TrimRegistrationsH\x00R\x11trimRegistrations\x12-\n" +
 	"\x05batch\x188 \x01(\v2\x15.lockd.lease.v1.BatchH\x00R\x05batch\x12@\n" +
 	"\fforget_lanes\x189 \x01(\v2\x1b.lockd.lease.v1.ForgetLanesH\x00R\vforgetLanes\x12=\n" +
+	"\vkeep_grants\x18@ \x01(\v2\x1a.lockd.lease.v1.KeepGrantsH\x00R\n" +
+	"keepGrants\x12=\n" +
 	"\vage_records\x18P \x01(\v2\x1a.lockd.lease.v1.AgeRecordsH\x00R\n" +
 	"ageRecords\x12@\n" +
 	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecordsB\x04\n" +
@@ -7067,6 +7139,10 @@ const file_lease_proto_rawDesc = "" +
 	"\bone_shot\x18\x04 \x01(\bR\aoneShot\x120\n" +
 	"\x15may_have_keys_at_home\x18\x05 \x01(\bR\x11mayHaveKeysAtHome\"V\n" +
 	"\x0fForgetLostLocks\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
+	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"Q\n" +
+	"\n" +
+	"KeepGrants\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12-\n" +
 	"\x06grants\x18\x02 \x03(\v2\x15.lockd.lease.v1.GrantR\x06grants\"\xcb\x01\n" +
 	"\x05Batch\x12\x12\n" +
@@ -7555,7 +7631,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -7583,62 +7659,63 @@ var file_lease_proto_goTypes = []any{
 	(*Register)(nil),              // 23: lockd.lease.v1.Register
 	(*Registration)(nil),          // 24: lockd.lease.v1.Registration
 	(*ForgetLostLocks)(nil),       // 25: lockd.lease.v1.ForgetLostLocks
-	(*Batch)(nil),                 // 26: lockd.lease.v1.Batch
-	(*BatchOperation)(nil),        // 27: lockd.lease.v1.BatchOperation
-	(*ForgetLanes)(nil),           // 28: lockd.lease.v1.ForgetLanes
-	(*LaneRef)(nil),               // 29: lockd.lease.v1.LaneRef
-	(*BatchOutcome)(nil),          // 30: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 31: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 32: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 33: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 34: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 35: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 36: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 37: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 38: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 39: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 40: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 41: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 42: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 43: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 44: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 45: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 46: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 47: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 48: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 49: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 50: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 51: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 52: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 53: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 54: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 55: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 56: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 57: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 58: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 59: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 60: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 61: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 62: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 63: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 64: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 65: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 66: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 67: lockd.lease.v1.Freeze
-	(*AgeRecords)(nil),            // 68: lockd.lease.v1.AgeRecords
-	(*CopyRecords)(nil),           // 69: lockd.lease.v1.CopyRecords
-	(*Import)(nil),                // 70: lockd.lease.v1.Import
-	(*Activate)(nil),              // 71: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 72: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 73: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 74: lockd.lease.v1.Discard
-	(*Result)(nil),                // 75: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 76: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 77: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 78: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 79: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 80: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 81: lockd.lease.v1.Event
+	(*KeepGrants)(nil),            // 26: lockd.lease.v1.KeepGrants
+	(*Batch)(nil),                 // 27: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 28: lockd.lease.v1.BatchOperation
+	(*ForgetLanes)(nil),           // 29: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 30: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 31: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 32: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 33: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 34: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 35: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 36: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 37: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 38: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 39: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 40: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 41: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 42: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 43: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 44: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 45: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 46: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 47: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 48: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 49: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 50: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 51: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 52: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 53: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 54: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 55: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 56: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 57: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 58: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 59: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 60: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 61: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 62: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 63: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 64: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 65: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 66: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 67: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 68: lockd.lease.v1.Freeze
+	(*AgeRecords)(nil),            // 69: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 70: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 71: lockd.lease.v1.Import
+	(*Activate)(nil),              // 72: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 73: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 74: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 75: lockd.lease.v1.Discard
+	(*Result)(nil),                // 76: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 77: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 78: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 79: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 80: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 81: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 82: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -7647,140 +7724,142 @@ var file_lease_proto_depIdxs = []int32{
 	14,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
 	17,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	20,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	32,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	49,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	50,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	54,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	55,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	56,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	63,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	34,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	36,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	39,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	40,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	42,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	43,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	45,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	67,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	70,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	71,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	72,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	73,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	74,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	65,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	51,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	52,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	33,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	50,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	51,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	55,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	56,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	57,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	64,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	35,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	37,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	40,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	41,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	43,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	44,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	46,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	68,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	71,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	72,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	73,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	74,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	75,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	66,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	52,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	53,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	15,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	58,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	47,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	59,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	48,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
 	23,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
 	25,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	48,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	26,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	28,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	68,  // 37: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
-	69,  // 38: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
-	13,  // 39: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	13,  // 40: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 41: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	16,  // 42: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 43: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	16,  // 44: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	18,  // 45: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	19,  // 46: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 47: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	24,  // 48: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	22,  // 49: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	11,  // 50: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	76,  // 51: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	16,  // 52: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	27,  // 53: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
-	0,   // 54: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 55: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	29,  // 56: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
-	6,   // 57: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 58: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	31,  // 59: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 60: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	33,  // 61: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	20,  // 62: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	33,  // 63: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 64: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	35,  // 65: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 66: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 67: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	37,  // 68: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 69: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	33,  // 70: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	33,  // 71: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	35,  // 72: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	19,  // 73: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	41,  // 74: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	44,  // 75: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	76,  // 76: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	46,  // 77: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	46,  // 78: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	46,  // 79: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 80: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	19,  // 81: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 82: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	64,  // 83: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	53,  // 84: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 85: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 86: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	57,  // 87: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 88: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	61,  // 89: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	62,  // 90: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	60,  // 91: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	38,  // 92: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	59,  // 93: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	64,  // 94: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	57,  // 95: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	64,  // 96: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	13,  // 97: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	66,  // 98: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	66,  // 99: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
-	64,  // 100: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	66,  // 101: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	66,  // 102: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	66,  // 103: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	66,  // 104: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	66,  // 105: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 106: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	76,  // 107: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	76,  // 108: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 109: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 110: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19,  // 111: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	33,  // 112: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	79,  // 113: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	53,  // 114: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	46,  // 115: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	64,  // 116: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	24,  // 117: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	30,  // 118: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	21,  // 119: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
-	0,   // 120: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 121: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 122: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 123: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 124: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 125: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	77,  // 126: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	78,  // 127: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	78,  // 128: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	77,  // 129: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	8,   // 130: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	76,  // 131: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	76,  // 132: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 133: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 134: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	135, // [135:135] is the sub-list for method output_type
-	135, // [135:135] is the sub-list for method input_type
-	135, // [135:135] is the sub-list for extension type_name
-	135, // [135:135] is the sub-list for extension extendee
-	0,   // [0:135] is the sub-list for field type_name
+	49,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	27,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	29,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	26,  // 37: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
+	69,  // 38: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	70,  // 39: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	13,  // 40: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	13,  // 41: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 42: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	16,  // 43: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 44: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	16,  // 45: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	18,  // 46: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	19,  // 47: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 48: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	24,  // 49: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	22,  // 50: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	11,  // 51: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	77,  // 52: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	77,  // 53: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
+	16,  // 54: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	28,  // 55: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 56: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 57: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	30,  // 58: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	6,   // 59: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 60: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	32,  // 61: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 62: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	34,  // 63: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	20,  // 64: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	34,  // 65: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 66: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	36,  // 67: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 68: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 69: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	38,  // 70: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 71: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	34,  // 72: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	34,  // 73: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	36,  // 74: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	19,  // 75: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	42,  // 76: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	45,  // 77: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	77,  // 78: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	47,  // 79: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	47,  // 80: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	47,  // 81: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 82: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	19,  // 83: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 84: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	65,  // 85: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	54,  // 86: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 87: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 88: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	58,  // 89: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 90: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	62,  // 91: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	63,  // 92: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	61,  // 93: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	39,  // 94: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	60,  // 95: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	65,  // 96: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	58,  // 97: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	65,  // 98: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	13,  // 99: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	67,  // 100: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	67,  // 101: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	65,  // 102: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	67,  // 103: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	67,  // 104: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	67,  // 105: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	67,  // 106: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	67,  // 107: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 108: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	77,  // 109: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	77,  // 110: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 111: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 112: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	19,  // 113: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	34,  // 114: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	80,  // 115: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	54,  // 116: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	47,  // 117: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	65,  // 118: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	24,  // 119: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	31,  // 120: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	21,  // 121: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	0,   // 122: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 123: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 124: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 125: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 126: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 127: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	78,  // 128: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	79,  // 129: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	79,  // 130: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	78,  // 131: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	8,   // 132: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	77,  // 133: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	77,  // 134: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 135: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 136: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	137, // [137:137] is the sub-list for method output_type
+	137, // [137:137] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -7823,20 +7902,21 @@ func file_lease_proto_init() {
 		(*Command_TrimRegistrations)(nil),
 		(*Command_Batch)(nil),
 		(*Command_ForgetLanes)(nil),
+		(*Command_KeepGrants)(nil),
 		(*Command_AgeRecords)(nil),
 		(*Command_CopyRecords)(nil),
 	}
-	file_lease_proto_msgTypes[42].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[46].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[69].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[72].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[43].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[47].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[70].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[73].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   74,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
