@@ -61,20 +61,25 @@ func (s *State) stopTimer(c TimerChange) {
 // Timers yields all timers that run, as a new leader starts them (R-time).
 func (s *State) Timers(yield func(TimerChange) bool) {
 	for l := range s.leases.Scan {
-		if l.ttlStarted && !l.isRemote && !yield(l.expiryTimer()) {
+		if l.hasTimer() && !yield(l.expiryTimer()) {
 			return
-		}
-	}
-	for p, anchor := range s.pendingAcquires {
-		for i := range p.attempts {
-			if !yield(p.waitTimerFor(anchor, &p.attempts[i])) {
-				return
-			}
 		}
 	}
 	for c := range s.derived.lockDelays.Scan {
 		if !yield(c.expiryTimer()) {
 			return
+		}
+	}
+	s.RequestTimers(yield)
+}
+
+// RequestTimers yields the timers that ScanTimers does not cover: of waits, and of the records for retries.
+func (s *State) RequestTimers(yield func(TimerChange) bool) {
+	for p, anchor := range s.pendingAcquires {
+		for i := range p.attempts {
+			if !yield(p.waitTimerFor(anchor, &p.attempts[i])) {
+				return
+			}
 		}
 	}
 	for r := range s.lanes.Scan {

@@ -21,6 +21,7 @@ type shardLeader struct {
 	term          uint64
 	now           time.Duration // of the latest event
 	timers        *leaderTimers
+	inherited     inheritedTimers
 	waiting       waitingRequests
 	claimRangesAt time.Duration // when ClaimInitialRanges may be proposed again
 	proceedAt     time.Duration // when ContinueUnfinished may be proposed again after a refusal
@@ -34,7 +35,8 @@ type shardLeader struct {
 	trimmer         trimmer
 	checkpoints     leaderCheckpoints
 	blockingLocks   []*leasepb.LockView // locks that blocked the transaction which this entry ends
-	delayedTasks    []delayedTask
+	delayedTasks    taskHeap
+	taskCount       uint64        // of all tasks that were scheduled
 	exportedRange   exportedRange // the last one that was encoded
 	groupBackup     groupBackup
 	openPromises    []*routing.Promise // and settled ones, until newPromise removes them
@@ -42,21 +44,17 @@ type shardLeader struct {
 	lockChanges     lockChanges
 }
 
-type delayedTask struct {
-	dueAt  time.Duration
-	action func()
-}
-
 func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l := &shardLeader{
 		shard: s, term: term, now: now,
-		timers:      newTimers(now, s.State.Timers),
+		timers:      newTimers(now, s.State.RequestTimers),
 		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
 	l.lockChanges.all = s.requests.Now()
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
 	l.waiting = newWaitingRequests(l)
 	l.trimmer.leader = l
+	l.inherited.start(l)
 	l.waiting.adoptWaitingAttempts(now)
 	return l
 }
@@ -193,7 +191,7 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 	if l.isFenced(id) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_NOT_FOUND}
 	}
-	if tm := l.timers.leaseTimers.timersByID[id]; tm != nil && l.checkpoints.renewCheckpoint(tm) {
+	if tm := l.timers.leaseTimers.find(id); tm != nil && l.checkpoints.renewCheckpoint(tm) {
 		return &shardpb.Renewal{Outcome: shardpb.Renewed_RENEWED_EXPIRING}
 	}
 	tm := l.timers.leaseTimers.renewTimer(received, id)
@@ -213,7 +211,7 @@ func (l *shardLeader) renewLease(now, received time.Duration, id lease.ID) *shar
 
 // isFenced reports whether a restore has made a lease unrenewable (R26). Such a lease always has a timer.
 func (l *shardLeader) isFenced(id lease.ID) bool {
-	tm := l.timers.leaseTimers.timersByID[id]
+	tm := l.timers.leaseTimers.find(id)
 	return tm != nil && tm.isFenced
 }
 
@@ -225,7 +223,7 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	if l.isFenced(id) {
 		return queryReply{err: lease.ErrLeaseNotFound}
 	}
-	tm := l.timers.leaseTimers.timersByID[id]
+	tm := l.timers.leaseTimers.find(id)
 	if tm != nil && (tm.isTTLChanging || l.checkpoints.renewCheckpoint(tm)) {
 		return queryReply{err: routing.ErrExpiring} // the next change must know what the answer to this one promises
 	}
@@ -244,7 +242,7 @@ func (l *shardLeader) changeTTL(now, received time.Duration, q *shardpb.ChangeTT
 	}
 	d := l.newPromise(routing.ErrLeaderChanged)
 	answer := func(err error) {
-		switch tm := l.timers.leaseTimers.timersByID[id]; {
+		switch tm := l.timers.leaseTimers.find(id); {
 		case err != nil:
 			d.Settle(nil, err)
 		case tm != nil && tm.heapIndex == firingIndex:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"math"
 
 	"lockd/lease"
 )
@@ -47,6 +48,12 @@ func (s *Shard) CheckIdle() error {
 
 func (l *shardLeader) checkInvariants() error {
 	needed := newTimers(l.now, l.shard.State.Timers)
+	rest := l.inherited.scan // a timer may be missing only if the scan has yet to reach it
+	rest.advance(l.shard.State, math.MaxInt, func(c lease.TimerChange) {
+		if !l.inherited.isBuilt(c.ID) {
+			needed.applyChange(l.now, lease.TimerChange{ID: c.ID, Stop: true})
+		}
+	})
 	if err := cmp.Or(
 		checkTimers(&l.timers.leaseTimers, &needed.leaseTimers), checkTimers(&l.timers.waitTimers, &needed.waitTimers),
 		checkTimers(&l.timers.lockDelayTimers, &needed.lockDelayTimers),

@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"time"
 
+	"lockd/consensus"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -71,12 +72,18 @@ func (t *timerHeap[K]) checkEarlier(tm *leaderTimer[K], at time.Duration) {
 	}
 }
 
+func (t *timerHeap[K]) queuedCheckpoints() int { return len(t.dueCheckpoints) + len(t.dueForHandOver) }
+
 // takeDueCheckpoints removes up to limit timers from the queue and returns those that still
 // need a checkpoint. The caller proposes them.
 func (t *timerHeap[K]) takeDueCheckpoints(now time.Duration, limit int) (due []*leaderTimer[K]) {
-	for len(due) < limit && len(t.dueCheckpoints) > 0 {
-		tm := t.dueCheckpoints[0]
-		t.dueCheckpoints = t.dueCheckpoints[1:]
+	for checks := 0; checks < maxTimerChecks && len(due) < limit && t.queuedCheckpoints() > 0; checks++ {
+		queue := &t.dueCheckpoints
+		if len(*queue) == 0 {
+			queue = &t.dueForHandOver
+		}
+		tm := (*queue)[0]
+		*queue = (*queue)[1:]
 		switch {
 		case t.timersByID[tm.id] != tm, tm.heapIndex == firingIndex, tm.isCheckpointOpen, tm.isTTLChanging, tm.expiresAt <= now:
 		case !tm.isSilent(now) && !t.isDueForHandOver(now, tm):
@@ -124,6 +131,8 @@ type leaderCheckpoints struct {
 	checkpointAt time.Duration
 	// dueKeys are the keys whose checkpoints a hand-over has yet to propose.
 	dueKeys []*leaderTimer[idempotencyKey]
+	// handOverScan finds the timers that need a checkpoint before a hand-over.
+	handOverScan timerScan
 	// awaitedCheckpoints are the answers to CheckpointQuery.
 	awaitedCheckpoints []*routing.Promise
 }
@@ -140,6 +149,7 @@ func (c *leaderCheckpoints) renewCheckpoint(tm *leaderTimer[lease.ID]) (isRefuse
 
 // proposeCheckpoints proposes the renewals and the checkpoints that are due.
 func (c *leaderCheckpoints) proposeCheckpoints() {
+	c.scanForHandOver()
 	for len(c.renewedLeases) > 0 && c.leader.openEntries.checkpoints < maxCheckpointEntries {
 		batch := c.renewedLeases[:min(len(c.renewedLeases), checkpointBatch)]
 		c.renewedLeases = c.renewedLeases[len(batch):]
@@ -157,6 +167,16 @@ func (c *leaderCheckpoints) proposeCheckpoints() {
 		c.proposeCheckpoint(silent, closed, false)
 	}
 	c.continueHandOver()
+}
+
+// nextWakeup returns when proposeCheckpoints has more to do, or 0.
+func (c *leaderCheckpoints) nextWakeup() time.Duration {
+	l := c.leader
+	queued := l.timers.leaseTimers.queuedCheckpoints() + l.timers.lockDelayTimers.queuedCheckpoints()
+	if queued == 0 || l.openEntries.checkpoints >= maxCheckpointEntries {
+		return c.handOverScan.dueAt
+	}
+	return consensus.EarlierTime(c.handOverScan.dueAt, max(c.checkpointAt, l.now+timerPagePause))
 }
 
 func (c *leaderCheckpoints) proposeCheckpoint(leases []*leaderTimer[lease.ID], delays []*leaderTimer[lockDelayID], isRenewal bool) {

@@ -1,7 +1,6 @@
 package datagroup
 
 import (
-	"container/heap"
 	"time"
 
 	"lockd/lease"
@@ -25,14 +24,13 @@ const (
 )
 
 // checkpointAll responds to a CheckpointQuery when the checkpoints are applied, or after routing.MaxCheckpointDelay.
-// It takes O(n), as the start of the next leader does.
 func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	l := c.leader
 	l.now = now
 	limit := l.shard.requests.ScaleTimeout(routing.MaxCheckpointDelay)
-	l.timers.leaseTimers.queueForHandOver(now, limit)
-	l.timers.lockDelayTimers.queueForHandOver(now, limit)
-	l.timers.promiseTimers.expireAll(now)
+	l.timers.leaseTimers.handOverUntil = now + limit
+	c.handOverScan = newTimerScan()
+	c.scanForHandOver()
 	l.coordinator.checkpointAllRounds()
 	c.queueKeys()
 	if c.areCheckpointsApplied() {
@@ -99,25 +97,36 @@ func (c *leaderCheckpoints) areCheckpointsApplied() bool {
 	l := c.leader
 	nextPromiseAt := l.timers.promiseTimers.firstCheckAt()
 	isPromiseDue := l.mayCheckpointPromises() && nextPromiseAt != 0 && nextPromiseAt <= l.now
-	queued := len(l.timers.leaseTimers.dueCheckpoints) + len(l.timers.lockDelayTimers.dueCheckpoints) + len(c.dueKeys)
-	return !isPromiseDue && queued+l.openEntries.checkpoints+l.openEntries.promises == 0
+	queued := l.timers.leaseTimers.queuedCheckpoints() + l.timers.lockDelayTimers.queuedCheckpoints() + len(c.dueKeys)
+	return c.handOverScan.isFinished() && !isPromiseDue && queued+l.openEntries.checkpoints+l.openEntries.promises == 0
 }
 
-// queueForHandOver queues a checkpoint of each timer that the next leader would start with too much time. Silent
-// leases come first, in case the limit does not suffice for all: others are probably waiting for their locks.
-func (t *timerHeap[K]) queueForHandOver(now, limit time.Duration) {
-	t.handOverUntil = now + limit
-	var renewed []*leaderTimer[K]
-	for _, tm := range t.heap {
-		switch {
-		case now-tm.checkpointedAt <= maxCheckpointAge:
-		case tm.isSilent(now):
-			t.dueCheckpoints = append(t.dueCheckpoints, tm)
-		case t.isDueForHandOver(now, tm):
-			renewed = append(renewed, tm)
-		}
+// scanForHandOver queues the checkpoints of the next page of timers, until the hand-over stops waiting for them.
+func (c *leaderCheckpoints) scanForHandOver() {
+	l := c.leader
+	if l.now >= l.timers.leaseTimers.handOverUntil {
+		c.handOverScan = timerScan{}
+		return
 	}
-	t.dueCheckpoints = append(t.dueCheckpoints, renewed...)
+	c.handOverScan.visitPage(l, func(timer lease.TimerChange) {
+		if timer.ID.Kind == lease.TimerLockDelay {
+			l.timers.lockDelayTimers.queueForHandOver(l.now, timerLockDelayID(timer.ID))
+			return
+		}
+		l.timers.leaseTimers.queueForHandOver(l.now, timer.ID.Lease)
+		l.timers.promiseTimers.expireNow(l.now, timer.ID.Lease)
+	})
+}
+
+// queueForHandOver queues a checkpoint of a running timer if the next leader would start it with too much time.
+func (t *timerHeap[K]) queueForHandOver(now time.Duration, id K) {
+	switch tm := t.find(id); {
+	case now-tm.checkpointedAt <= maxCheckpointAge:
+	case tm.isSilent(now):
+		t.dueCheckpoints = append(t.dueCheckpoints, tm)
+	case t.isDueForHandOver(now, tm):
+		t.dueForHandOver = append(t.dueForHandOver, tm)
+	}
 }
 
 // isDueForHandOver reports whether a lease needs a checkpoint although it is not silent.
@@ -125,10 +134,10 @@ func (t *timerHeap[K]) isDueForHandOver(now time.Duration, tm *leaderTimer[K]) b
 	return now < t.handOverUntil && now-tm.lastKeepaliveAt >= maxRepeatedTime
 }
 
-// expireAll makes all timers due.
-func (t *timerHeap[K]) expireAll(now time.Duration) {
-	for _, tm := range t.heap {
-		tm.expiresAt, tm.nextCheckAt = now, now
+// expireNow makes a timer due, if there is one.
+func (t *timerHeap[K]) expireNow(now time.Duration, id K) {
+	if tm := t.find(id); tm != nil && tm.nextCheckAt > now {
+		tm.expiresAt = now
+		t.checkEarlier(tm, now)
 	}
-	heap.Init(t)
 }

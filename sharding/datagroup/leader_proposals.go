@@ -49,6 +49,7 @@ type openEntries struct {
 func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
 	l.now = now
 	l.timers.setResumedAt(resumed)
+	l.inherited.buildPage()
 	l.claimInitialRanges()
 	l.continueUnfinished()
 	l.discardStagedRanges()
@@ -89,25 +90,6 @@ func (l *shardLeader) proposeCommand(cmd *leasepb.Command, done func(err error))
 			}
 		},
 	})
-}
-
-func (l *shardLeader) scheduleTask(pause time.Duration, do func()) {
-	l.delayedTasks = append(l.delayedTasks, delayedTask{dueAt: l.now + pause, action: do})
-}
-
-// runDueTasks calls the delayed tasks that are due, and wakes the transactions that have paused
-// or waited for long enough.
-func (l *shardLeader) runDueTasks() {
-	due := l.delayedTasks
-	l.delayedTasks = nil
-	for _, x := range due {
-		if x.dueAt > l.now {
-			l.delayedTasks = append(l.delayedTasks, x)
-		} else {
-			x.action()
-		}
-	}
-	l.coordinator.wakeAttempts()
 }
 
 // claimInitialRanges proposes a ClaimInitialRanges command. The first one gives a new group the ranges
@@ -394,12 +376,11 @@ func (l *shardLeader) nextWakeup() time.Duration {
 	}
 	at = consensus.EarlierTime(at, l.participant.barrierWaits.nextDeadline())
 	at = consensus.EarlierTime(at, l.trimmer.dueAt)
-	for i := range l.delayedTasks {
-		at = consensus.EarlierTime(at, l.delayedTasks[i].dueAt)
+	if len(l.delayedTasks) > 0 {
+		at = consensus.EarlierTime(at, l.delayedTasks[0].dueAt)
 	}
-	if len(l.timers.leaseTimers.dueCheckpoints)+len(l.timers.lockDelayTimers.dueCheckpoints) > 0 && l.openEntries.checkpoints < maxCheckpointEntries {
-		at = consensus.EarlierTime(at, l.checkpoints.checkpointAt)
-	}
+	at = consensus.EarlierTime(at, l.inherited.scan.dueAt)
+	at = consensus.EarlierTime(at, l.checkpoints.nextWakeup())
 	if l.isUninitialized() {
 		at = consensus.EarlierTime(at, l.claimRangesAt)
 	}

@@ -56,7 +56,7 @@ type lockDelayID struct {
 	index uint64
 }
 
-// newTimers starts all timers, in O(n): from their checkpoints (R25), or else in full. No
+// newTimers starts the given timers: from their checkpoints (R25), or else in full. No
 // leader knows how much of their time passed under an earlier leader (S3).
 func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers {
 	t := &leaderTimers{}
@@ -70,7 +70,7 @@ func newTimers(now time.Duration, all iter.Seq[lease.TimerChange]) *leaderTimers
 		case lease.TimerWait:
 			t.waitTimers.appendTimer(now, timerAttemptID(id), c)
 		case lease.TimerLockDelay:
-			t.lockDelayTimers.appendTimer(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
+			t.lockDelayTimers.appendTimer(now, timerLockDelayID(id), c)
 		case lease.TimerIdempotencyKey:
 			if hasPlainRetention(c) {
 				plainKeys = append(plainKeys, timerKey(id))
@@ -111,12 +111,16 @@ func (t *leaderTimers) applyChange(now time.Duration, c lease.TimerChange) {
 	case lease.TimerWait:
 		t.waitTimers.applyChange(now, timerAttemptID(id), c)
 	case lease.TimerLockDelay:
-		t.lockDelayTimers.applyChange(now, lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}, c)
+		t.lockDelayTimers.applyChange(now, timerLockDelayID(id), c)
 	case lease.TimerIdempotencyKey:
 		t.applyKeyChange(now, c)
 	case lease.TimerLane:
 		t.laneTimers.applyChange(now, laneUse{id.Key, id.Number}, c)
 	}
+}
+
+func timerLockDelayID(id lease.TimerID) lockDelayID {
+	return lockDelayID{lockName{id.Namespace, id.Lock}, id.Number}
 }
 
 func timerAttemptID(id lease.TimerID) lease.AttemptID {
@@ -170,8 +174,10 @@ const firingIndex = -1
 
 // timerHeap is a heap of timers with an index by id. Its zero value is ready to use.
 type timerHeap[K comparable] struct {
-	timersByID map[K]*leaderTimer[K]
+	timersByID map[K]*leaderTimer[K] // only those that are built; requests use find
 	heap       []*leaderTimer[K]
+	// buildMissing is set while a new leader has not built all timers (inherited_timers.go).
+	buildMissing func(K)
 	// resumedAt is the time at which the process last continued after a pause; 0: it was never paused.
 	resumedAt time.Duration
 	// usesCheckpoints: the log gets the remaining times (R25). dueCheckpoints are the timers
@@ -180,6 +186,17 @@ type timerHeap[K comparable] struct {
 	dueCheckpoints  []*leaderTimer[K]
 	// handOverUntil is the end of the time in which leases that are not silent get checkpoints too.
 	handOverUntil time.Duration
+	// dueForHandOver are such leases. They follow dueCheckpoints, in case the time does not suffice for all: others
+	// are probably waiting for the locks of silent leases.
+	dueForHandOver []*leaderTimer[K]
+}
+
+// find returns a timer, or nil if the state has none with the id.
+func (t *timerHeap[K]) find(id K) *leaderTimer[K] {
+	if t.buildMissing != nil && t.timersByID[id] == nil {
+		t.buildMissing(id)
+	}
+	return t.timersByID[id]
 }
 
 // appendTimer adds a timer at the end of the heap. The caller restores the order.
@@ -240,7 +257,7 @@ func (t *timerHeap[K]) stopTimer(id K) {
 // keepalive is confirmed or maxPostponement is over. A firing timer ignores it (R6), and so does a fenced
 // one, whose keepalive will be refused.
 func (t *timerHeap[K]) expectRenewal(received time.Duration, id K) {
-	if tm := t.timersByID[id]; tm != nil && tm.heapIndex != firingIndex && !tm.isFenced {
+	if tm := t.find(id); tm != nil && tm.heapIndex != firingIndex && !tm.isFenced {
 		tm.lastKeepaliveAt = max(tm.lastKeepaliveAt, received)
 	}
 }
@@ -248,7 +265,7 @@ func (t *timerHeap[K]) expectRenewal(received time.Duration, id K) {
 // renewTimer extends a timer to its full duration after from, and never shortens it. It
 // returns nil if there is no such timer. A firing timer is returned without a change (R6).
 func (t *timerHeap[K]) renewTimer(from time.Duration, id K) *leaderTimer[K] {
-	tm := t.timersByID[id]
+	tm := t.find(id)
 	if tm == nil || tm.heapIndex == firingIndex {
 		return tm
 	}

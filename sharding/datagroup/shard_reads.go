@@ -163,7 +163,7 @@ const unknownExpiry = -1
 // for its first grant, and if only another leader knows them. If this leader has not heard from
 // the client yet, the TTL that is left tells how long that is at least.
 func (l *shardLeader) leaseTimes(now time.Duration, raw []byte) (expiresInMillis int64, heardMillis *int64) {
-	tm := l.timers.leaseTimers.timersByID[lease.IDFromBytes(raw)]
+	tm := l.timers.leaseTimers.find(lease.IDFromBytes(raw))
 	if tm == nil {
 		return unknownExpiry, nil
 	}
@@ -176,7 +176,7 @@ func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 		h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
 		h.IsFenced = l.isFenced(lease.IDFromBytes(h.Lease))
 	}
-	if tm := l.timers.lockDelayTimers.timersByID[lockDelayID{lockName{v.Namespace, v.Lock}, v.LockDelayIndex}]; v.InLockDelay && tm != nil {
+	if tm := l.timers.lockDelayTimers.find(lockDelayID{lockName{v.Namespace, v.Lock}, v.LockDelayIndex}); v.InLockDelay && tm != nil {
 		v.LockDelayLeftMs = max(1, l.timers.lockDelayTimers.remainingTime(now, tm).Milliseconds()) // until an entry ends the lock-delay
 	}
 }
