@@ -142,13 +142,13 @@ func (s *State) continueEarlierAcquire(a *acquireContext) *leasepb.Result {
 func (s *State) refuseWithoutRoom(a *acquireContext) *leasepb.Result {
 	l := a.lease
 	if l == nil {
-		return s.refuseNewLease(a.cmd.OneShot)
+		return s.refuseNewLease(a.cmd.OneShot, s.growthOf(a))
 	}
 	entries := l.uses.total() + a.missingCount
 	if entries > maxLockEntriesPerLease || !l.isRemote && entries+l.remoteNamespaces.len() > maxNamespacesAfterMoves {
 		return refuseTooMany()
 	}
-	return s.refuseIfFull()
+	return s.refuseIfFull(s.growthOf(a))
 }
 
 // grantOrWait decides a new request.

@@ -97,7 +97,7 @@ func (s *State) joinPendingAcquire(a *acquireContext, p *pendingAcquire, anchor 
 		return refuseMismatch()
 	}
 	update := s.updateOfJoiner(a, p)
-	if full := s.refuseIfFull(); full != nil && update.needsRoom(p.owner, p.metadata) {
+	if full := s.refuseIfFull(s.growthOf(a)); full != nil && update.needsRoom(p.owner, p.metadata) {
 		return full
 	}
 	p.applyUpdate(update)

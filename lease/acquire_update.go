@@ -100,7 +100,7 @@ func (s *State) refuseLargerHolders(a *acquireContext, u holderUpdate) *leasepb.
 			continue
 		}
 		if p := s.mustLockEntry(a.id, w.lock); u.needsRoom(p.owner, p.metadata) {
-			return s.refuseIfFull()
+			return s.refuseIfFull(s.growthOf(a))
 		}
 	}
 	return nil

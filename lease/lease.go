@@ -313,7 +313,7 @@ func (cmd createLease) apply(s *State) *leasepb.Result {
 		if s.hasEnded(id) {
 			return refuseLeaseNotFound() // R22
 		}
-		if refusal := s.refuseNewLease(cmd.New); refusal != nil {
+		if refusal := s.refuseNewLease(cmd.New, growth{home: cmd.Namespace}); refusal != nil {
 			return refusal
 		}
 		l = s.createLease(id, cmd.Namespace, cmd.New)

@@ -133,6 +133,12 @@ const (
 	oldNoSlots oldRule = 5
 )
 
+// The rules that ended with format 6.
+const (
+	// oldNoReserve: a full group refuses its small namespaces too.
+	oldNoReserve oldRule = 6
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

@@ -9,7 +9,7 @@ import (
 // MaxGroupBytes bounds the memory of a group's records, in bytes: some four million locks
 // with a lease each. Above it, new leases, locks and waiting requests are refused.
 // Renewals, releases and expiries continue. A command can have a lower bound, that of the
-// node which sends it.
+// node which sends it. Small namespaces may exceed either bound by an eighth (R36).
 const MaxGroupBytes = 2 << 30
 
 // Sizes of records without their strings, in bytes. They are part of the format, because
@@ -100,11 +100,11 @@ func (c leaseCounts) add(maker string, n int) {
 
 // refuseNewLease returns a refusal if the group has no room for another lease, or if the
 // maker of the lease has as many here as the command allows, else nil.
-func (s *State) refuseNewLease(of *leasepb.NewLease) *leasepb.Result {
+func (s *State) refuseNewLease(of *leasepb.NewLease, g growth) *leasepb.Result {
 	if most := s.scratch.command.GetMaxLeasesPerCaller(); most > 0 && int64(s.derived.leasesByMaker[of.GetMadeBy()]) >= most {
 		return refuseWith(leasepb.Code_TOO_MANY_LEASES, fmt.Sprintf("the caller has %d in the group of the namespace, the most that it may have; end some", most))
 	}
-	return s.refuseIfFull()
+	return s.refuseIfFull(g)
 }
 
 // lockBudget returns the room for leases, locks and waits that the current command allows.
@@ -115,10 +115,13 @@ func (s *State) lockBudget() int64 {
 	return MaxGroupBytes
 }
 
-// refuseIfFull returns a refusal if the group has reached its greatest size, else nil.
-func (s *State) refuseIfFull() *leasepb.Result {
+// refuseIfFull returns a refusal if the group has no room for g, else nil.
+func (s *State) refuseIfFull(g growth) *leasepb.Result {
 	most, size := s.lockBudget(), s.stateBytes()
 	if size+s.keyBytesInLockRoom() < most || s.followsOldRule(oldUnboundedWork) {
+		return nil
+	}
+	if size >= most && s.fitsIntoReserve(g, size+s.keyBytesInLockRoom()) {
 		return nil
 	}
 	if size < most {

@@ -191,7 +191,7 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 			return refuseReservedLock(l) // an intent on a held lock would delay the forced release too
 		}
 	}
-	if full := s.refuseIfFull(); full != nil && a.missingCount > 0 {
+	if full := s.refuseIfFull(s.growthOf(&a)); full != nil && a.missingCount > 0 {
 		return full
 	}
 	if full := s.refuseLargerHolders(&a, s.updateOfAcquire(a.cmd)); full != nil {
