@@ -166,6 +166,7 @@ func (s *Shard) awaitLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 // only the first of them.
 func (s *Shard) readEvents(now time.Duration, q *shardpb.EventsQuery) queryReply {
 	sub := s.EventFeed.Subscribe(q.Namespace, q.After)
+	sub.readBytes = feedBlockBytes // each read costs a round trip
 	return s.leader.answerOrBlock(now, &blockingQuery{waitsFor: lockName{q.Namespace, ""}, cleanUp: sub.Close, tryAnswer: func(time.Duration) queryReply {
 		switch {
 		case s.State.IsHashFrozen(sub.namespaceHash) && q.Wait:

@@ -23,6 +23,10 @@ const (
 	feedBlockBytes = 64 << 10
 )
 
+// streamReadBytes bounds the events that a subscription decodes at a time. A decoded block is several times as large
+// as the memory that a node plans for a connection.
+const streamReadBytes = 4 << 10
+
 // eventFeed has the recent events of a group's locks, in the order of the log. Every
 // replica has a feed, so that any of their nodes can serve it.
 //
@@ -201,6 +205,7 @@ type Subscription struct {
 	feed          *eventFeed
 	namespace     string
 	namespaceHash uint64
+	readBytes     int // how much of a block NextEvents decodes
 	AfterIndex    uint64
 	EventsReady   chan struct{} // gets a value when NextEvents may have events
 
@@ -215,6 +220,7 @@ func (f *eventFeed) Subscribe(namespace string, after uint64) *Subscription {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := &Subscription{feed: f, namespace: namespace, namespaceHash: lease.HashNamespace(namespace), AfterIndex: after, EventsReady: make(chan struct{}, 1)}
+	s.readBytes = streamReadBytes
 	if after == api.LastIndex {
 		s.AfterIndex = max(f.lastIndex, f.trimmedIndexOf(s.namespaceHash))
 	}
@@ -286,8 +292,7 @@ func (s *Subscription) SeenIndex() uint64 {
 	return max(s.AfterIndex, s.feed.lastIndex)
 }
 
-// takeUnread returns the unread bytes of one block. more tells that later blocks may have
-// unread events.
+// takeUnread returns about readBytes of the unread events of one block. more tells that there may be others.
 func (s *Subscription) takeUnread() (data []byte, more, lost bool) {
 	f := s.feed
 	f.mu.Lock()
@@ -309,6 +314,10 @@ func (s *Subscription) takeUnread() (data []byte, more, lost bool) {
 	}
 	b := f.eventBlocks[s.position.blockNumber-oldest]
 	data = b.encodedEvents[s.position.offset:len(b.encodedEvents):len(b.encodedEvents)]
+	if end := eventBoundary(data, s.readBytes); end < len(data) {
+		s.position.offset += end
+		return data[:end], true, lost
+	}
 	if s.position.blockNumber+1 < f.nextBlock {
 		s.position = feedCursor{blockNumber: s.position.blockNumber + 1}
 		return data, true, lost
@@ -320,6 +329,17 @@ func (s *Subscription) takeUnread() (data []byte, more, lost bool) {
 
 // An encoded event begins with its length and namespace, so that a reader skips those of
 // other namespaces without decoding them.
+
+// eventBoundary returns the first end of an event at or after offset, or the length of b.
+func eventBoundary(b []byte, offset int) (end int) {
+	if len(b) <= offset {
+		return len(b)
+	}
+	for end < offset {
+		end += 4 + int(binary.LittleEndian.Uint32(b[end:]))
+	}
+	return end
+}
 
 // eventSize returns an upper bound of the encoded size.
 func eventSize(e *lease.Event) int {
