@@ -21,7 +21,8 @@ const (
 	// memTableBytes is also the approximate size of a WAL. During a flush there are two
 	// memtables. Twice the size would save a seventh of the CPU time of a node that
 	// writes at full speed.
-	memTableBytes = 32 << 20
+	memTableBytes    = 32 << 20
+	minMemTableBytes = 1 << 20
 	// maxMemTables is the number of memtables at which Pebble stalls writes until one is
 	// flushed.
 	maxMemTables = 4
@@ -246,7 +247,7 @@ func pebbleOptions(cfg PebbleConfig, fs *failStopFS) *pebble.Options {
 		Logger:                      pebbleLogger{cfg.Logger, fs},
 		FormatMajorVersion:          pebbleFormat,
 		CacheSize:                   cacheBytes,
-		MemTableSize:                memTableBytes,
+		MemTableSize:                cfg.memTableSize(),
 		MemTableStopWritesThreshold: maxMemTables,
 		L0CompactionThreshold:       l0Compaction,
 		L0StopWritesThreshold:       l0StopWrites,
@@ -262,6 +263,13 @@ func pebbleOptions(cfg PebbleConfig, fs *failStopFS) *pebble.Options {
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
 	return o
+}
+
+func (cfg PebbleConfig) memTableSize() uint64 {
+	if cfg.MemoryBytes == 0 {
+		return memTableBytes
+	}
+	return uint64(min(max(cfg.MemoryBytes/maxMemTables, minMemTableBytes), memTableBytes))
 }
 
 // pebbleLogger passes Pebble's messages to the log, and fatal errors to the failStopFS.
