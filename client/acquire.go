@@ -110,6 +110,10 @@ func (c *Client) acquire(
 	if a.supersedes() {
 		a.plan = a.plan.withShortRequests()
 	}
+	if c.Hold > 0 {
+		c.batcher.callsWithHold.Add(1)
+		defer c.batcher.callsWithHold.Add(-1)
+	}
 	l, err := a.tryInBatch(now)
 	switch {
 	case l != nil || err != nil:

@@ -25,10 +25,15 @@ func (a *acquisition) isBatchable() bool {
 	return len(want.Name) <= maxBatchedNameBytes+1 && utf8.ValidString(want.Name)
 }
 
+// isAloneWithHold reports whether the call has a Hold, and no other call to share a batch with. Such a call, usually
+// a cron job, expects to find its lock closed. After a failed batch, it could not rule out that its own grant is the
+// cause (R31), and would report an unknown outcome instead of ErrHeld. An Idempotency-Key leaves no such doubt.
+func (a *acquisition) isAloneWithHold() bool { return a.client.batcher.callsWithHold.Load() == 1 }
+
 // tryInBatch returns the Lock, or the error that ends the acquisition, or neither if the ordinary route has to decide.
 // It sets a.doubt if that route may meet a grant of the batch.
 func (a *acquisition) tryInBatch(now time.Duration) (*Lock, error) {
-	if !a.isBatchable() {
+	if !a.isBatchable() || a.isAloneWithHold() {
 		return nil, nil
 	}
 	batcher, want := a.client.batcher, a.wants[0]

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"lockd/api"
@@ -49,6 +50,8 @@ const (
 // batcher has the queues and lanes of a client. It has goroutines only while batches are in flight.
 type batcher struct {
 	client *Client
+	// callsWithHold counts the running calls of Lock and TryLock, on any route, if the client has a Hold.
+	callsWithHold atomic.Int64
 
 	mu          sync.Mutex // also guards the queues, batches and calls
 	byNamespace map[string]*batchQueue

@@ -19,6 +19,7 @@ import (
 func TestLoneCallerIsSentImmediately(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		c.Owner, c.Metadata, c.Hold = "bob", map[string]string{"k": "v"}, time.Hour
+		c.batcher.callsWithHold.Add(1) // as if another call were waiting for its lock
 		l, err := c.Lock(t.Context(), Permit("a/x/y", 3))
 		if err != nil {
 			t.Fatal(err)
