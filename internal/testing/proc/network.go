@@ -2,6 +2,7 @@ package proc
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -59,6 +60,19 @@ type LinkConditions struct {
 	Delay         time.Duration
 	// Jitter is the maximum of a random delay besides Delay. It reorders packets.
 	Jitter time.Duration
+	// OnlyToPort, if set, limits the conditions to TCP packets for this port. Connections that the other host has
+	// opened are then not affected.
+	OnlyToPort uint16
+}
+
+// appliesTo takes an IPv4 packet.
+func (l LinkConditions) appliesTo(packet []byte) bool {
+	if l.OnlyToPort == 0 {
+		return true
+	}
+	header := int(packet[0]&0x0f) * 4
+	isTCP := packet[9] == unix.IPPROTO_TCP && len(packet) >= header+4
+	return isTCP && binary.BigEndian.Uint16(packet[header+2:]) == l.OnlyToPort
 }
 
 // CutLink drops every packet.
@@ -112,8 +126,13 @@ func (n *Network) addHost(h *networkHost, number byte, device string) {
 		in = []string{"-n", h.networkNamespace}
 	}
 	runIPCommand(n.t, append(in, "address", "add", h.address.String()+"/24", "dev", device)...)
-	runIPCommand(n.t, append(in, "link", "set", device, "mtu", fmt.Sprint(tunDeviceMTU), "up")...)
+	runIPCommand(n.t, append(in, "link", "set", device,
+		"mtu", fmt.Sprint(tunDeviceMTU), "txqueuelen", fmt.Sprint(tunQueueLength), "up")...)
 }
+
+// tunQueueLength has room for a packet from each of thousands of connections. A full queue would drop packets on links
+// that the test believes to be whole.
+const tunQueueLength = 20000
 
 // tunDeviceMTU is large because each packet costs two system calls.
 const tunDeviceMTU = 9000
@@ -224,6 +243,9 @@ func (n *Network) passPacket(from, to *networkHost, packet []byte) {
 	n.mu.Lock()
 	link, counts := n.links[way], cmp.Or(n.linkCounts[way], &LinkCounts{})
 	n.linkCounts[way] = counts
+	if !link.appliesTo(packet) {
+		link = LinkConditions{}
+	}
 	copies := 1
 	switch {
 	case n.random.Float64() < link.DropRate:
