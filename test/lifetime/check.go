@@ -1,8 +1,9 @@
 // Package lifetime checks lockd's promise to its users over the whole life of a cluster: while a
-// client may believe that it holds a lock, nobody else gets it, and tokens only grow.
+// client may believe that it holds a lock, nobody else gets it, and tokens only grow. A holder that
+// does nothing wrong keeps its lock.
 //
 // The test drives real clients against real processes, and records only what each client's API
-// tells its user. The checker knows nothing of leases, groups or logs.
+// tells its user. The checker of beliefs knows nothing of leases, groups or logs.
 //
 // It is a module of its own, so that lockd does not depend on Consul's client.
 package lifetime

@@ -2,6 +2,7 @@ package lifetime
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -25,6 +26,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 const (
 	stallLength   = 500 * time.Millisecond
 	stallRecovery = time.Second
+	// Bystanders must survive a stall that is shorter than this.
+	excusedStall = 2 * time.Second
 )
 
 // A stallDetector notices when the test process was not scheduled for a while.
@@ -36,18 +39,35 @@ type stallDetector struct {
 	mu        sync.Mutex
 	lastTick  time.Duration
 	trustFrom time.Duration
+	long      []outage
 }
 
 func (d *stallDetector) run(ctx context.Context) {
 	for sleep(ctx, stallLength/10) {
 		d.mu.Lock()
-		tick := now()
-		if tick-d.lastTick > stallLength {
-			d.trustFrom = tick + stallRecovery
-		}
-		d.lastTick = tick
+		d.tick()
 		d.mu.Unlock()
 	}
+}
+
+// tick needs d.mu.
+func (d *stallDetector) tick() {
+	tick := now()
+	if tick-d.lastTick > stallLength {
+		d.trustFrom = tick + stallRecovery
+	}
+	if d.lastTick != 0 && tick-d.lastTick >= excusedStall {
+		d.long = append(d.long, outage{testStalled, d.lastTick, tick})
+	}
+	d.lastTick = tick
+}
+
+// outages returns the long stalls, including one that has only just ended.
+func (d *stallDetector) outages() []outage {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.tick()
+	return slices.Clone(d.long)
 }
 
 // trusts reports whether a check that began at a time counts.

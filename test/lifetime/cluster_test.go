@@ -22,6 +22,7 @@ const (
 	replicas   = 3
 
 	restPort   = "8080" // chosen by proc.Network
+	peerPort   = 7080   // likewise
 	consulPort = "8500"
 )
 
@@ -83,6 +84,7 @@ func (c *cluster) start(nodes ...*proc.Node) {
 	}
 	for _, n := range nodes {
 		n.AwaitReady(hangLimit)
+		c.w.ledger.noteUp(n.Name)
 	}
 }
 
@@ -91,6 +93,7 @@ func (c *cluster) kill(nodes ...*proc.Node) {
 	c.requireRunning(nodes...)
 	for _, n := range nodes {
 		c.w.logf("kill %s", n.Name)
+		c.w.ledger.noteDown(n.Name)
 		n.Signal(syscall.SIGKILL)
 	}
 	for _, n := range nodes {
@@ -116,11 +119,27 @@ func (c *cluster) isolate(nodes ...*proc.Node) {
 		c.w.logf("isolate %s", inside.Name)
 		for _, outside := range c.Nodes {
 			if !slices.Contains(nodes, outside) {
-				c.network.SetLink(inside.Name, outside.Name, proc.CutLink)
-				c.network.SetLink(outside.Name, inside.Name, proc.CutLink)
+				c.cut(inside.Name, outside.Name)
 			}
 		}
 	}
+}
+
+func (c *cluster) cut(a, b string) {
+	c.breakLink(a, b, proc.CutLink)
+	c.breakLink(b, a, proc.CutLink)
+}
+
+func (c *cluster) breakLink(from, to string, how proc.LinkConditions) {
+	c.w.logf("break the link from %s to %s", from, to)
+	c.w.ledger.update(func(d *damage) { d.cut = append(d.cut, [2]string{from, to}) })
+	c.network.SetLink(from, to, how)
+}
+
+func (c *cluster) heal() {
+	c.w.logf("heal all links")
+	c.network.HealLinks()
+	c.w.ledger.update(func(d *damage) { d.cut = nil })
 }
 
 // erase empties the data directory of a stopped node, which then belongs to no cluster.
@@ -151,7 +170,44 @@ func (c *cluster) locate(lock string) api.NamespaceLocation {
 	return query[api.NamespaceLocation](c.w, c.rest, "/v1/cluster/ring?namespace="+lockName(lock).Namespace)
 }
 
-// leaderOf returns the node that leads the group of a lock.
+// namespaceIn returns a namespace of a group that ordinary users do not use.
+func (c *cluster) namespaceIn(group uint64) string {
+	for i := range 1000 {
+		if namespace := fmt.Sprint("neighbour", i); c.locate(namespace).Group == group {
+			return namespace
+		}
+	}
+	c.w.t.Fatalf("group %d has no share of the ring", group)
+	return ""
+}
+
+// groupOf returns the group of a lock or a namespace, once it has a leader.
+func (c *cluster) groupOf(lock string) (group api.Group) {
+	c.w.await("the group of "+lock, func() bool {
+		id := c.locate(lock).Group
+		for _, group = range c.view().Groups {
+			if group.ID == id {
+				return group.Leader != "" && len(group.Replicas) > 0
+			}
+		}
+		return false
+	})
+	return group
+}
+
+// followerOf returns a random voter that does not lead the group of a lock or a namespace.
+func (c *cluster) followerOf(lock string) *proc.Node {
+	group := c.groupOf(lock)
+	return c.Node(pick(c.w.rng, slices.DeleteFunc(group.Replicas, func(n string) bool { return n == group.Leader })))
+}
+
+// handOver gives the group of a namespace another leader.
+func (c *cluster) handOver(namespace string) {
+	group, successor := fmt.Sprint(c.locate(namespace).Group), c.followerOf(namespace).Name
+	c.w.await("a hand-over to "+successor, func() bool { return c.operate("cluster", "leader", group, successor) == nil })
+}
+
+// leaderOf returns the node that leads the group of a lock or a namespace.
 func (c *cluster) leaderOf(lock string) *proc.Node {
 	var name string
 	c.w.await("a leader for "+lock, func() bool {

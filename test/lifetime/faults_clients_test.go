@@ -2,6 +2,7 @@ package lifetime
 
 import (
 	"context"
+	"crypto/rand"
 	"net/http"
 	"slices"
 	"strings"
@@ -52,7 +53,7 @@ func isolateConsulHolder(w *world) {
 	h := w.hold(w.consulUser(route{"isolated", []string{w.cluster.addr(n.Name, consulPort)}}), consulLock)
 	defer h.release()
 	w.cluster.isolate(n)
-	defer w.cluster.network.HealLinks()
+	defer w.cluster.heal()
 	since := now()
 	w.await("the holder gives up, or has a successor", func() bool {
 		return h.isDoubted() || w.history.hasGrant(consulLock, since)
@@ -164,4 +165,20 @@ func takeAfterShortenedTTL(w *world) {
 		w.t.Fatalf("force-release %s: %v", lock, err)
 	}
 	w.awaitGrants(lock)
+}
+
+// withdrawAfterLoss takes a lock from a holder that is about to update its metadata. That update is a new grant, but
+// the holder misses the response and withdraws it. Its next keepalive must still report the loss (R24, R30).
+func withdrawAfterLoss(w *world) {
+	name := lockName(pick(w.rng, w.locks[1:]) + rand.Text())
+	secret, acquire := w.createFloodLease(name.Namespace), name.Path()+"/acquire"
+	mustSend[api.Grant](w, post(acquire, rand.Text(), api.AcquireOptions{Lease: secret}))
+	mustSend[struct{}](w, post(name.Path()+"/force-release", rand.Text(), api.ForceReleaseRequest{Reason: "it hangs"}))
+	key, update := rand.Text(), api.AcquireOptions{Lease: secret, Metadata: map[string]string{"address": "new"}}
+	mustSend[api.Grant](w, post(acquire, key, update))
+	mustSend[struct{}](w, post(acquire+"?cancel=true", key, update))
+	rival := mustSend[api.Grant](w, post(acquire, rand.Text(), api.AcquireOptions{TTL: ttl.String()}))
+	if len(mustSend[api.KeepaliveResult](w, post("/v1/leases/"+secret+"/keepalive", "", nil)).Lost) == 0 {
+		w.t.Errorf("%v: %s: a keepalive reports no loss, although a rival has token %d", name, twoHolders, rival.Token)
+	}
 }

@@ -56,7 +56,7 @@ func partition(w *world) {
 	leader := w.cluster.leaderOf(lock)
 	w.cluster.isolate(leader, pick(w.rng, w.cluster.Nodes))
 	time.Sleep(between(w.rng, 200*time.Millisecond, ttl*3/2))
-	w.cluster.network.HealLinks()
+	w.cluster.heal()
 }
 
 // upgrade replaces the binary of one node after the other, as docs/operations.md describes. Halfway,
@@ -91,4 +91,22 @@ func (w *world) upgradeNode(n *proc.Node) {
 	}
 	n.SetBinary(w.cluster.binary)
 	w.cluster.start(n)
+}
+
+// hangLeadersDisk hangs the disk of a leader that has no successor, because another voter is down. Renewals need no
+// disk.
+func hangLeadersDisk(w *world) (end func()) {
+	c, lock := w.cluster, pick(w.rng, w.locks[1:])
+	follower := c.followerOf(lock)
+	c.kill(follower)
+	for _, name := range lockNames(w.locks[1:]) {
+		w.createFloodLease(name.Namespace) // the follower may have led this group, and an election needs disks
+	}
+	leader := c.leaderOf(lock)
+	w.logf("hang the disk of %s", leader.Name)
+	resume := leader.HangDisk()
+	return func() {
+		resume()
+		c.start(follower)
+	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // closedFor leaves out the longer TTL of Consul's sessions: during a restore or a reset, their users
-// hold the lock only for a moment.
+// hold the lock only for a moment. Nobody else wants the locks of bystanders and floods.
 const closedFor = ttl
 
 func (w *world) backUp() (path string) {
@@ -33,6 +33,7 @@ func (w *world) restoreFirstNode(backup string) {
 		w.t.Fatalf("restore %s: %v", backup, err)
 	}
 	c.start(first)
+	w.recordVoters()
 }
 
 // restore restores a backup, and lets the other nodes join.
@@ -76,6 +77,7 @@ func resetGroups(w *world) {
 	c.awaitComplete()
 	lock, release := w.holdThroughFault()
 	defer release()
+	w.addRemoteLeases(lock)
 	id, groups := c.locate(lock).Group, c.view().Groups
 	voters := groups[slices.IndexFunc(groups, func(g api.Group) bool { return g.ID == id })].Replicas
 	order := w.rng.Perm(len(voters))
@@ -87,6 +89,7 @@ func resetGroups(w *world) {
 		}
 	}
 	w.await("the lost nodes are removed", func() bool { return len(c.view().Nodes) == nodeCount-2 })
+	w.recordVoters()
 	c.rejoin(first, second)
 	w.awaitGrants(lock)
 }

@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"testing"
 
@@ -19,33 +18,9 @@ var (
 	seedFlag     = flag.Uint64("lifetime.seed", soak.Seed(1), "seed of the faults and the users")
 	durationFlag = flag.Duration("lifetime.duration", 0, "continue with random faults until the run is this long")
 	faultsFlag   = flag.String("lifetime.faults", "", "regular expression that selects faults; the upgrade always runs")
+	floodFlag    = flag.Float64("lifetime.flood", soak.Size(0.005, 1), "size of floods and of large states; 1 is full")
 	releaseFlag  = flag.String("lifetime.release", "", "binary of the last release; by default built from git history")
 )
-
-// A fault returns when the cluster is whole again.
-type fault struct {
-	name string
-	run  func(*world)
-}
-
-// faults are in the order of the first round, in which each restore builds on the one before.
-var faults = []fault{
-	{"kill-leader", killLeader},
-	{"partition", partition},
-	{"python-lock-reused", reusePythonLock},
-	{"hint-at-stranger", hintAtStranger},
-	{"late-copies", sendLateCopies},
-	{"late-batches", sendLateBatches},
-	{"shortened-ttl", takeAfterShortenedTTL},
-	{"nginx-paused", pauseNginx},
-	{"consul-holder-isolated", isolateConsulHolder},
-	{"kill-all", killAll},
-	{"empty-founder", restartFounderEmpty},
-	{"restore-new-backup", restoreNewBackup},
-	{"restore-twice", restoreTwice},
-	{"group-reset", resetGroups},
-	{"restore-old-backup", restoreOldBackup},
-}
 
 func TestMain(m *testing.M) {
 	status := m.Run()
@@ -72,10 +47,11 @@ func TestLifetime(t *testing.T) {
 
 	w.awaitProgress()
 	w.backUp()
-	w.inflict(fault{"upgrade", upgrade})
+	w.inflict(fault{name: "upgrade", run: upgrade})
+	w.startBystanders()
 	w.addBatchingUsers()
 	counts := map[string]int{"upgrade": 1}
-	for _, f := range selected {
+	for _, f := range firstRound(selected) {
 		w.inflict(f)
 		counts[f.name]++
 	}
@@ -93,20 +69,10 @@ func TestLifetime(t *testing.T) {
 	t.Logf("confirmed beliefs: %v", countByClient(w.history.snapshot()))
 }
 
-func selectFaults(t *testing.T) []fault {
-	pattern, err := regexp.Compile(*faultsFlag)
-	if err != nil {
-		t.Fatalf("-lifetime.faults: %v", err)
-	}
-	selected := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !pattern.MatchString(f.name) })
-	if len(selected) == 0 {
-		t.Fatalf("-lifetime.faults %q matches no fault", *faultsFlag)
-	}
-	return selected
-}
-
-// inflict runs a fault, and ends the test unless the cluster recovers and has kept the promise.
+// inflict runs a fault, and ends the test unless the cluster recovers and no lock has had two holders.
 func (w *world) inflict(f fault) {
+	w.awaitBystanders()
+	w.ledger.noteFault(f.name)
 	w.t.Logf("%.0fs: %s", now().Seconds(), f.name)
 	w.logf("fault %s", f.name)
 	f.run(w)
@@ -127,9 +93,11 @@ func (w *world) awaitProgress() {
 	w.awaitGrants(subjects...)
 }
 
-// judge reports the first violations of the history.
+// judge reports the first violations of the history, and how the bystanders have fared.
 func (w *world) judge() {
 	const shown = 5
+	w.stopUsers()
+	w.t.Logf("%d bystanders: %s", len(w.bystanders), w.ledger.summary())
 	violations := check(w.history.snapshot())
 	for _, v := range violations[:min(len(violations), shown)] {
 		w.t.Error(v)

@@ -1,11 +1,14 @@
 package lifetime
 
 import (
+	"encoding/csv"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"lockd/internal/testing/proc"
@@ -67,20 +70,59 @@ defaults
 	timeout server 1m
 `
 
-// startHAProxy returns a route to the REST API and one to the API of Consul.
-func (w *world) startHAProxy() (rest, consul route) {
-	config := haproxyDefaults
-	listen := func(port string) route {
+// serviceOptions imitate the Service and the readiness probe of deploy/kubernetes: new connections go to nodes that are
+// ready, and each stays with its node.
+const serviceOptions = `	mode tcp
+	option httpchk GET /readyz
+	timeout check 2s
+	default-server check inter 2s fall 3 rise 1
+`
+
+// haproxyRoutes are the addresses of one haproxy process.
+type haproxyRoutes struct {
+	rest, consul route // choose a node for each request
+	service      route
+	statsAddr    string
+}
+
+func (w *world) startHAProxy() haproxyRoutes {
+	h := haproxyRoutes{statsAddr: proc.FreeAddress(w.t)}
+	config := haproxyDefaults + fmt.Sprintf("listen stats\n\tbind %s\n\tstats uri /\n", h.statsAddr)
+	listen := func(name, port, options string) route {
 		addr := proc.FreeAddress(w.t)
-		config += fmt.Sprintf("listen port%s\n\tbind %s\n", port, addr)
+		config += fmt.Sprintf("listen %s%s\n\tbind %s\n%s", name, port, addr, options)
 		for i, node := range w.cluster.addrs(port) {
 			config += fmt.Sprintf("\tserver n%d %s\n", i+1, node)
 		}
-		return route{"haproxy", []string{addr}}
+		return route{name, []string{addr}}
 	}
-	rest, consul = listen(restPort), listen(consulPort)
-	w.startServer(exec.Command("haproxy", "-db", "-f", w.writeConfig("haproxy.cfg", config)), rest.addrs[0])
-	return rest, consul
+	h.rest, h.consul = listen("haproxy", restPort, ""), listen("haproxy", consulPort, "")
+	h.service = listen("service", restPort, serviceOptions)
+	w.startServer(exec.Command("haproxy", "-db", "-f", w.writeConfig("haproxy.cfg", config)), h.rest.addrs[0])
+	return h
+}
+
+// countServiceConnections returns the open connections of the route service, by node.
+func (w *world) countServiceConnections() map[string]int {
+	const proxyColumn, serverColumn, connectionsColumn = 0, 1, 4
+	response, err := http.Get("http://" + w.haproxy.statsAddr + "/;csv")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer response.Body.Close()
+	rows, err := csv.NewReader(response.Body).ReadAll()
+	if err != nil {
+		w.t.Fatalf("statistics of haproxy: %v", err)
+	}
+	counts := make(map[string]int)
+	for _, row := range rows {
+		if row[proxyColumn] == w.haproxy.service.name+restPort {
+			if counts[row[serverColumn]], err = strconv.Atoi(row[connectionsColumn]); err != nil {
+				w.t.Fatalf("statistics of haproxy: %v", err)
+			}
+		}
+	}
+	return counts
 }
 
 func (w *world) writeConfig(name, text string) (path string) {

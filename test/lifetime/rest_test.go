@@ -3,6 +3,7 @@ package lifetime
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"strings"
 	"time"
 
@@ -32,6 +33,22 @@ func query[T any](w *world, c *client.Client, path string) (response T) {
 		}
 		return err == nil
 	})
+	return response
+}
+
+// post returns a request with an Idempotency-Key, unless key is empty.
+func post(path, key string, body any) client.Request {
+	return client.Request{Method: http.MethodPost, Path: path, IdempotencyKey: key, Body: body}
+}
+
+// mustSend retries a request until the cluster decides it, and fails the test if it is refused.
+func mustSend[T any](w *world, r client.Request) (response T) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.ctx, hangLimit)
+	defer cancel()
+	if err := w.cluster.rest.Do(ctx, r, &response); err != nil {
+		w.t.Fatalf("%s %s: %v", r.Method, r.Path, err)
+	}
 	return response
 }
 

@@ -31,16 +31,15 @@ func (w *world) consulUser(r route) user {
 	}
 	var attempts atomic.Int64
 	return user{consulKind, r.name, func(ctx context.Context, _ []string) (grant, error) {
-		return takeConsulLock(ctx, clients[int(attempts.Add(1))%len(clients)], "consul/"+r.name)
+		options := consul.LockOptions{Key: consulKey, SessionName: "consul/" + r.name}
+		return takeConsulLock(ctx, clients[int(attempts.Add(1))%len(clients)], options)
 	}}
 }
 
-func takeConsulLock(ctx context.Context, c *consul.Client, owner string) (grant, error) {
+func takeConsulLock(ctx context.Context, c *consul.Client, options consul.LockOptions) (grant, error) {
 	value := rand.Text()
-	l, err := c.LockOpts(&consul.LockOptions{
-		Key: consulKey, Value: []byte(value), SessionName: owner,
-		SessionTTL: consulTTL.String(), LockDelay: consulLockDelay,
-	})
+	options.Value, options.SessionTTL, options.LockDelay = []byte(value), consulTTL.String(), consulLockDelay
+	l, err := c.LockOpts(&options)
 	if err != nil {
 		return grant{}, err
 	}
@@ -54,7 +53,7 @@ func takeConsulLock(ctx context.Context, c *consul.Client, owner string) (grant,
 		return grant{}, waiting.Err()
 	}
 	// api.Lock does not return the token, so its users read it from the key.
-	pair, _, err := c.KV().Get(consulKey, (&consul.QueryOptions{RequireConsistent: true}).WithContext(ctx))
+	pair, _, err := c.KV().Get(options.Key, (&consul.QueryOptions{RequireConsistent: true}).WithContext(ctx))
 	if err != nil {
 		return grant{}, errors.Join(fmt.Errorf("read the token: %w", err), l.Unlock())
 	}

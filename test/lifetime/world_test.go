@@ -34,6 +34,7 @@ type world struct {
 
 	cluster      *cluster
 	stranger     *proc.Node // a cluster of its own, of the current version
+	haproxy      haproxyRoutes
 	nginx        route
 	nginxProcess *os.Process
 	relay        *relay
@@ -42,6 +43,10 @@ type world struct {
 	locks   []string
 	users   []user
 	history history
+
+	patientUsers []user // the clients of bystanders
+	bystanders   []*bystander
+	ledger       ledger
 }
 
 // newWorld starts a cluster of an earlier release, and users that contend for its locks until the
@@ -51,6 +56,7 @@ func newWorld(t *testing.T, seed uint64, release string) *world {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), ctx: ctx, cancel: cancel}
 	w.history.lastGrant = make(map[string]time.Duration)
+	w.ledger.excused = make(map[excuse]int)
 	t.Cleanup(cancel)
 	w.createDir()
 	w.cluster = startCluster(w, release)
@@ -110,7 +116,8 @@ func (w *world) chooseLockNames() {
 // createUsers starts the proxies, and creates users of each kind on several routes.
 func (w *world) createUsers() []user {
 	direct := route{"direct", w.cluster.addrs(restPort)}
-	haproxy, consulHAProxy := w.startHAProxy()
+	w.haproxy = w.startHAProxy()
+	haproxy := w.haproxy.rest
 	w.nginx, w.nginxProcess = w.startNginx()
 	w.relay = w.startRelay()
 	program := func(c adapter.Client, r route) user { return w.startProgram(c, r).user() }
@@ -120,7 +127,7 @@ func (w *world) createUsers() []user {
 		program(adapter.Asyncio, direct), program(adapter.Asyncio, w.relay.route),
 		program(adapter.JavaScript, direct), program(adapter.JavaScript, w.relay.route),
 		program(adapter.Run, haproxy), program(adapter.Run, w.relay.route),
-		w.consulUser(route{"direct", w.cluster.addrs(consulPort)}), w.consulUser(consulHAProxy),
+		w.consulUser(route{"direct", w.cluster.addrs(consulPort)}), w.consulUser(w.haproxy.consul),
 		w.newLeaseHolder(haproxy, w.locks[1]).user(), w.newLeaseHolder(w.relay.route, w.locks[2]).user(),
 	}
 }

@@ -1,0 +1,94 @@
+package lifetime
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	consul "github.com/hashicorp/consul/api"
+
+	"lockd/client"
+	"lockd/internal/testing/adapter"
+)
+
+// createPatientUsers returns a user with bystanderTTL for each client and route. Each can hold several locks at a time.
+func (w *world) createPatientUsers() (users []user) {
+	for _, r := range []route{{"direct", w.cluster.addrs(restPort)}, w.haproxy.rest, w.haproxy.service} {
+		var env []string
+		if len(r.addrs) == 1 {
+			env = []string{"LOCKD_IGNORE_LEADER_HINTS=1"} // or the client would bypass the proxy
+		}
+		for _, c := range adapter.Clients {
+			process := adapter.Start(w.t, adapter.Options{
+				CommandLine: c.CommandLine(w.t), Addrs: r.addrs, Owner: "bystander/" + string(c) + "/" + r.name,
+				TTL: bystanderTTL, Env: env, Stderr: w.log.Writer(),
+			})
+			users = append(users, program{w, c, r, process}.user())
+		}
+		users = append(users, w.patientLeaseUser(r))
+	}
+	return users
+}
+
+func (w *world) patientLeaseUser(r route) user {
+	rest := client.New(r.addrs...) // with connections of its own
+	return user{leaseKind, r.name, func(ctx context.Context, locks []string) (grant, error) {
+		l, err := createLease(ctx, rest, r, lockName(locks[0]).Namespace, bystanderTTL)
+		if err != nil {
+			return grant{}, err
+		}
+		renewing, cancel := context.WithCancel(ctx)
+		tokens, err := l.acquire(ctx, locks)
+		if err != nil {
+			cancel()
+			return grant{}, err // the lease expires
+		}
+		var renewer sync.WaitGroup
+		renewer.Go(func() { w.renewOnTime(renewing, l, r) })
+		return grant{tokens, l.isValid, func() error {
+			cancel()
+			renewer.Wait()
+			return l.delete(ctx)
+		}}, nil
+	}}
+}
+
+// renewOnTime follows docs/writing-a-client.md. Nothing else may send requests for the lease meanwhile.
+func (w *world) renewOnTime(ctx context.Context, l *lease, r route) {
+	const retryPause = 200 * time.Millisecond
+	for next, failures := now(), 0; sleep(ctx, next-now()); {
+		next = now() + bystanderTTL/3
+		attempt, cancel := context.WithTimeout(ctx, bystanderTTL/6)
+		err := l.renew(attempt, nil)
+		cancel()
+		if err != nil {
+			w.logf("bystander lease/%s: renew at %s: %v", r.name, l.addr, err)
+			failures++
+			l.addr, next = r.addrs[failures%len(r.addrs)], now()+retryPause
+		}
+	}
+}
+
+// createConsulBystanders returns one for each node, and one behind haproxy.
+func (w *world) createConsulBystanders() (bystanders []*bystander) {
+	var all []string
+	for _, n := range w.cluster.Nodes {
+		r := route{n.Name, []string{w.cluster.addr(n.Name, consulPort)}}
+		bystanders, all = append(bystanders, w.consulBystander(r, n.Name)), append(all, n.Name)
+	}
+	return append(bystanders, w.consulBystander(w.haproxy.consul, all...))
+}
+
+func (w *world) consulBystander(r route, tiedTo ...string) *bystander {
+	c, err := consul.NewClient(&consul.Config{Address: r.addrs[0]})
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	take := func(ctx context.Context, locks []string) (grant, error) {
+		// docs/consul.md asks for a retry to ride out a slow election, and this TTL has room for one.
+		return takeConsulLock(ctx, c, consul.LockOptions{
+			Key: lockName(locks[0]).Lock, SessionName: "bystander/consul/" + r.name, MonitorRetries: 1,
+		})
+	}
+	return &bystander{user: user{consulKind, r.name, take}, position: position{lockName(consulLock).Namespace, tiedTo}}
+}
