@@ -65,16 +65,30 @@ func (s *State) Timers(yield func(TimerChange) bool) {
 			return
 		}
 	}
+	for timer := range s.waitTimers {
+		if !yield(timer) {
+			return
+		}
+	}
 	for c := range s.derived.lockDelays.Scan {
 		if !yield(c.expiryTimer()) {
 			return
 		}
 	}
-	s.RequestTimers(yield)
+	s.retentionTimers(yield)
 }
 
 // RequestTimers yields the timers that ScanTimers does not cover: of waits, and of the records for retries.
 func (s *State) RequestTimers(yield func(TimerChange) bool) {
+	for timer := range s.waitTimers {
+		if !yield(timer) {
+			return
+		}
+	}
+	s.retentionTimers(yield)
+}
+
+func (s *State) waitTimers(yield func(TimerChange) bool) {
 	for p, anchor := range s.pendingAcquires {
 		for i := range p.attempts {
 			if !yield(p.waitTimerFor(anchor, &p.attempts[i])) {
@@ -82,6 +96,9 @@ func (s *State) RequestTimers(yield func(TimerChange) bool) {
 			}
 		}
 	}
+}
+
+func (s *State) retentionTimers(yield func(TimerChange) bool) {
 	for r := range s.lanes.Scan {
 		if !yield(r.expiryTimer()) {
 			return
