@@ -275,17 +275,24 @@ func TestR5QueryDoesNotJoinARoundUnderWay(t *testing.T) {
 }
 
 // R5, S6: a query runs after all entries that were committed before it arrived, even if
-// the leader's disk is the slowest.
+// the leader is the last to apply them.
 func TestR5QueryWaitsForWhatIsCommitted(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
-	n.nodes[1].slow = true
-	n.propose(1, "a")
+	leader := n.nodes[1]
+	leader.busy = true
+	leader.sm.onApply = func() { n.now += testTick } // one entry for each turn
+	var proposals []Proposal
+	for i := range 50 {
+		proposals = append(proposals, Proposal{Data: fmt.Append(nil, i), Done: new(outcome).set})
+	}
+	n.turn(1, func(r *Replica) { r.queueProposals(proposals) })
 	n.deliver()
-	q := n.query(1, "a")
+	q := n.query(1, "49")
 	n.deliver()
 	q.wantOpen(t, "query while an entry is committed and not applied")
-	n.flush(1)
+	leader.busy = false
+	n.turn(1, nil)
 	q.want(t, "query after it was applied", true)
 }
 
