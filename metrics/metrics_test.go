@@ -37,6 +37,7 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddAccessTokens(func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddMemoryMetrics(func() MemorySample { return MemorySample{Budget: 1 << 30, Records: 1 << 20} })
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
+	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })
 	m.AddDiskStall(func() time.Duration { return time.Second })
 	m.CountDroppedLine()

@@ -203,6 +203,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.Peers = n.raftNode
 	n.Router = newRouter(core, cfg.Logger)
 	n.founder = founder
+	core.dataGroups.Host = n.load
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
 		n.raftNode.Close()
 		return nil, err
@@ -452,6 +453,7 @@ func (n *Node) stopAndClose() error {
 	n.stop()
 	n.backgroundWork.Wait()
 	n.raftNode.Close()
+	n.load.Close()
 	n.core.Closed.Store(true)
 	return n.cfg.Store.Close()
 }

@@ -11,6 +11,7 @@ import (
 	"lockd/consensus"
 	"lockd/internal/access"
 	"lockd/internal/founding"
+	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -24,11 +25,15 @@ type Router struct {
 	founder  *founding.Guard
 	log      zerolog.Logger
 	stopping chan struct{} // closed when waiting requests must end
+	lists    listGates
+	load     *overload.Process
 }
 
 func newRouter(c *Core, log zerolog.Logger) *Router {
 	c.tokenUses.start(time.Now())
-	return &Router{core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{})}
+	return &Router{
+		core: c, founder: new(founding.Guard), log: log, stopping: make(chan struct{}), load: overload.NewProcess(log),
+	}
 }
 
 // Topology returns the topology by which this node routes, or nil before the first is adopted.

@@ -85,7 +85,7 @@ func queryNamespace[T proto.Message](ctx context.Context, r *Router, namespace s
 }
 
 func awaitAnswer[T proto.Message](ctx context.Context, r *Router, e *routing.LeaderRequest, j *routing.QueryRequest) (T, error) {
-	if err := r.runRequest(ctx, e); err != nil {
+	if err := r.runQuery(ctx, e, j.Query); err != nil {
 		j.Err = err
 	}
 	return routing.TypedAnswer[T](e.Group(), j)
@@ -338,7 +338,8 @@ func knownAgeMillis(millis *int64) *int64 {
 
 func (r *Router) runNamespaceScans(ctx context.Context, query proto.Message) []*routing.NamespaceScan {
 	requests, scans := r.core.NewNamespaceScans(query)
-	for i, err := range mapParallel(requests, func(e *routing.LeaderRequest) error { return r.runRequest(ctx, e) }) {
+	run := func(e *routing.LeaderRequest) error { return r.runQuery(ctx, e, query) }
+	for i, err := range mapParallel(requests, run) {
 		scans[i].Err = cmp.Or(err, scans[i].Err)
 	}
 	return scans

@@ -136,6 +136,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	m.AddGroupMetrics(node.GroupSamples)
 	m.AddMemoryMetrics(node.MemorySample)
 	m.AddDeadlocks(node.DeadlockCount)
+	m.AddShedCounts(node.ShedCounts)
 	m.AddPeerMetrics(node.PeerSamples)
 	m.AddReplicaLag(node.ReplicaLagSamples)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"lockd/consensus"
+	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -33,6 +34,8 @@ type Config struct {
 	// HoldEnded, if set, is called by the goroutine of a group that this node leads when a lock
 	// loses a holder, with the type of the event and the time since the grant. It must not block.
 	HoldEnded func(namespace string, how leasepb.EventType, held time.Duration)
+	// Host runs scans and counts refusals; sharding.Open sets it. Without one, scans run on the group's goroutine.
+	Host overload.Host
 }
 
 // Shard is the state machine of a data group on this node. It has the replicated state of
@@ -57,6 +60,7 @@ type Shard struct {
 	// the entry's data, which never change.
 	checkedCommands map[*byte]*leasepb.Command
 	checkedBytes    int // of their entries
+	openScans       int // that Config.Host has not finished
 }
 
 // NewShard returns the replica of a data group that has applied no entry. The first leader claims the
@@ -225,8 +229,7 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 	case *shardpb.LeasesQuery:
 		return s.listLeases(now, q)
 	case *shardpb.NamespacesQuery:
-		names, next := s.State.Namespaces(q.After, int(q.Limit))
-		return queryReply{message: &shardpb.Page{Namespaces: names, More: next != "", Ranges: s.activeRanges()}}
+		return s.listNamespaces(now, q)
 	case *shardpb.WaitsQuery:
 		return s.listWaits(now, q)
 	case *shardpb.AcquireQuery: // of an older node, which then sends the acquire as a command

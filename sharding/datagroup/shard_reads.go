@@ -68,59 +68,53 @@ func (s *Shard) readLease(now time.Duration, raw []byte) queryReply {
 }
 
 func (s *Shard) listLocks(now time.Duration, q *shardpb.LocksQuery) queryReply {
-	return s.leader.participant.readResolved(now, func(now time.Duration) (queryReply, []lease.Intent) {
-		if !s.ownsNamespace(q.Namespace) {
-			return queryReply{err: lease.ErrWrongGroup}, nil
-		}
-		page := lease.LockListOptions{Namespace: q.Namespace, NamePrefix: q.Prefix, StartAfter: q.After, HeldOnly: q.HeldOnly, Limit: int(q.Limit)}
-		page.Contains = q.Contains
-		locks, next, met := s.State.Locks(page)
-		for _, v := range locks {
-			s.leader.fillLockTimes(now, v)
-		}
-		return queryReply{message: &shardpb.Page{Locks: locks, More: next != ""}}, met
+	return s.startScan(now, q.Namespace, func(state *lease.State) (*shardpb.Page, []lease.Intent) {
+		locks, next, met := state.Locks(lease.LockListOptions{
+			Namespace: q.Namespace, NamePrefix: q.Prefix, StartAfter: q.After, HeldOnly: q.HeldOnly,
+			Limit: int(q.Limit), Contains: q.Contains,
+		})
+		return &shardpb.Page{Locks: locks, More: next != ""}, met
+	})
+}
+
+func (s *Shard) listNamespaces(now time.Duration, q *shardpb.NamespacesQuery) queryReply {
+	return s.startScan(now, "", func(state *lease.State) (*shardpb.Page, []lease.Intent) {
+		names, next := state.Namespaces(q.After, int(q.Limit))
+		return &shardpb.Page{Namespaces: names, More: next != ""}, nil
 	})
 }
 
 func (s *Shard) listLeases(now time.Duration, q *shardpb.LeasesQuery) queryReply {
-	if q.Namespace != "" && !s.ownsNamespace(q.Namespace) {
-		return queryReply{err: lease.ErrWrongGroup}
-	}
-	if q.LongestTtl {
-		return queryReply{message: s.findLongestTTL(q)}
-	}
-	leases, more := s.findLeases(q)
-	for _, v := range leases {
-		v.ExpiresInMs, v.HeardMs = s.leader.leaseTimes(now, v.Lease)
-	}
-	page := &shardpb.Page{Leases: leases, More: more}
-	if q.Namespace == "" {
-		page.Ranges = s.activeRanges()
-	}
-	return queryReply{message: page}
+	return s.startScan(now, q.Namespace, func(state *lease.State) (*shardpb.Page, []lease.Intent) {
+		if q.LongestTtl {
+			return findLongestTTL(state, q), nil
+		}
+		leases, more := findLeases(state, q)
+		return &shardpb.Page{Leases: leases, More: more}, nil
+	})
 }
 
-func (s *Shard) findLeases(q *shardpb.LeasesQuery) (leases []*leasepb.LeaseView, more bool) {
+func findLeases(state *lease.State, q *shardpb.LeasesQuery) (leases []*leasepb.LeaseView, more bool) {
 	after := lease.IDFromBytes(q.After)
 	if q.Owner != "" {
-		return s.State.LeasesOfOwner(q.Owner, q.Namespace, after, int(q.Limit))
+		return state.LeasesOfOwner(q.Owner, q.Namespace, after, int(q.Limit))
 	}
 	patterns := make([]lease.LockPattern, len(q.Patterns))
 	for i, p := range q.Patterns {
 		patterns[i] = lease.LockPattern{Namespace: p.GetNamespace(), Lock: p.GetLock()}
 	}
-	return s.State.LeasesMatching(patterns, q.Namespace, after, int(q.Limit))
+	return state.LeasesMatching(patterns, q.Namespace, after, int(q.Limit))
 }
 
-// ttlScanLength is how many leases a group looks at in one turn for their TTL. That takes
+// ttlScanLength is how many leases a group looks at in one scan for their TTL. That takes
 // some milliseconds.
 const ttlScanLength = 50_000
 
-func (s *Shard) findLongestTTL(q *shardpb.LeasesQuery) *shardpb.Page {
-	longest, ttl, last := s.State.LongestTTL(lease.IDFromBytes(q.After), ttlScanLength)
+func findLongestTTL(state *lease.State, q *shardpb.LeasesQuery) *shardpb.Page {
+	longest, ttl, last := state.LongestTTL(lease.IDFromBytes(q.After), ttlScanLength)
 	return &shardpb.Page{
 		Leases: []*leasepb.LeaseView{{Lease: longest[:], TtlMs: ttl}, {Lease: last[:]}},
-		More:   last != lease.ID{}, Ranges: s.activeRanges(),
+		More:   last != lease.ID{},
 	}
 }
 
@@ -145,11 +139,11 @@ func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) queryReply {
 	if q.HoldersOnly {
 		o.MaxHolders = maxDeadlockHolders
 	}
-	waits, more := s.State.Waits(o)
-	for _, v := range waits {
-		s.leader.fillLockTimes(now, v)
-	}
-	return queryReply{message: &shardpb.Page{Locks: waits, More: more, WaitsCount: int64(s.State.Stats().Waiters), Ranges: s.activeRanges()}}
+	count := int64(s.State.Stats().Waiters)
+	return s.startScan(now, "", func(state *lease.State) (*shardpb.Page, []lease.Intent) {
+		waits, more := state.Waits(o)
+		return &shardpb.Page{Locks: waits, More: more, WaitsCount: count}, nil
+	})
 }
 
 // The methods below add times to views. Only a leader has the timers.

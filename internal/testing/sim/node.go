@@ -173,6 +173,7 @@ func (n *simulatedNode) enterCluster() error {
 			WallClock: func() time.Time { return time.Unix(1_800_000_000, 0).Add(n.sim.now + n.clock.wallClockOffset) },
 		},
 		DataGroups: datagroup.Config{
+			Host:            n,
 			ElectionTimeout: n.sim.electionTimeout(), EntryBudget: n.sim.recordBudget(), LaneBudget: n.sim.laneBudget(),
 		},
 		SystemGroup: systemgroup.Config{

@@ -1,0 +1,139 @@
+package datagroup
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"lockd/consensus"
+	"lockd/internal/overload"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
+)
+
+// maxOpenScans bounds the scans of a group that run or wait, each with its copy of the state. A node sends only a few
+// at a time, unless it runs an earlier version.
+const maxOpenScans = 128
+
+// scan is a query that visits many records. It reads a copy of the state on another goroutine, so that it delays no
+// heartbeat or keepalive (R35). It takes effect when the copy is made; only the remaining times are added later.
+type scan struct {
+	leader    *shardLeader
+	namespace string // which the group must own; "" for a scan of all its ranges
+	read      pageReader
+	startedAt time.Duration
+}
+
+// pageReader returns a page, and the intents on its locks. It must use nothing of the shard but its argument.
+type pageReader func(*lease.State) (*shardpb.Page, []lease.Intent)
+
+func (s *Shard) startScan(now time.Duration, namespace string, read pageReader) queryReply {
+	c := &scan{leader: s.leader, namespace: namespace, read: read, startedAt: now}
+	return c.run(now)
+}
+
+func (c *scan) run(now time.Duration) queryReply {
+	s := c.leader.shard
+	switch {
+	case c.namespace != "" && !s.ownsNamespace(c.namespace):
+		return queryReply{err: lease.ErrWrongGroup}
+	case now-c.startedAt > routing.AnswerTimeout:
+		return queryReply{err: routing.ErrReserved}
+	case s.openScans >= maxOpenScans:
+		s.noteShed(overload.List, 1)
+		return queryReply{err: consensus.ErrOverloaded}
+	case s.config.Host == nil:
+		page, met := c.readPage(s.State)
+		return c.finish(now, page, met)
+	}
+	return c.runInBackground()
+}
+
+func (c *scan) runInBackground() queryReply {
+	s := c.leader.shard
+	group := s.requests.LocalReplica(s.id)
+	if group == nil { // it is being stopped
+		return queryReply{err: c.leader.errNotDone()}
+	}
+	promise := c.leader.newPromise(c.leader.errNotDone())
+	var isAbandoned atomic.Bool // saves the work if the caller leaves while the scan waits for a processor
+	promise.OnAbandon = func() {
+		isAbandoned.Store(true)
+		promise.Settle(nil, c.leader.errNotDone())
+	}
+	state := s.State.CopyForScan()
+	s.openScans++
+	s.config.Host.RunScan(func() {
+		var page *shardpb.Page
+		var met []lease.Intent
+		if !isAbandoned.Load() {
+			page, met = c.readPage(state)
+		}
+		group.PostTask(func(now time.Duration) {
+			s.openScans--
+			if !promise.IsSettled { // as it is if the caller has left, or the leadership has ended
+				c.finish(now, page, met).settle(promise)
+			}
+		})
+	})
+	return queryReply{pending: promise}
+}
+
+// readPage returns the page, and those of its intents whose outcome only another group knows.
+func (c *scan) readPage(state *lease.State) (*shardpb.Page, []lease.Intent) {
+	page, met := c.read(state)
+	if c.namespace == "" {
+		page.Ranges = rangeMessages(state.ActiveRanges())
+	}
+	return page, slices.DeleteFunc(met, func(x lease.Intent) bool { return state.OwnsHash(x.Transaction.HomeHash) })
+}
+
+// finish responds with a page if the transactions that it met are still pending (R4). One that has ended may have
+// been committed before the copy was made, so the scan then runs again.
+func (c *scan) finish(now time.Duration, page *shardpb.Page, met []lease.Intent) queryReply {
+	l := c.leader
+	isOutdated := slices.ContainsFunc(met, func(x lease.Intent) bool {
+		return !slices.Contains(l.shard.State.Reservation(x.Namespace, x.Lock), x)
+	})
+	return l.participant.readResolved(now, func(now time.Duration) (queryReply, []lease.Intent) {
+		if isOutdated {
+			return c.run(now), nil
+		}
+		isOutdated = true // the next call means that a transaction has ended
+		l.fillPageTimes(now, page)
+		return queryReply{message: page}, met
+	})
+}
+
+func (l *shardLeader) fillPageTimes(now time.Duration, page *shardpb.Page) {
+	for _, v := range page.Locks {
+		l.fillLockTimes(now, v)
+		l.fillEndedTimes(v)
+	}
+	for _, v := range page.Leases {
+		v.ExpiresInMs, v.HeardMs = l.leaseTimes(now, v.Lease)
+		if v.ExpiresInMs == unknownExpiry && l.hasLeaseEnded(v.Lease) {
+			v.ExpiresInMs = 0
+		}
+	}
+}
+
+// fillEndedTimes gives the least time to the holders and the lock-delay that have ended during a scan.
+func (l *shardLeader) fillEndedTimes(v *leasepb.LockView) {
+	for _, h := range v.Holders {
+		if h.ExpiresInMs == unknownExpiry && l.hasLeaseEnded(h.Lease) {
+			h.ExpiresInMs = 0
+		}
+	}
+	if v.InLockDelay && v.LockDelayLeftMs < 0 && l.shard.ownsNamespace(v.Namespace) {
+		v.LockDelayLeftMs = 1
+	}
+}
+
+func (l *shardLeader) hasLeaseEnded(raw []byte) bool {
+	id := lease.IDFromBytes(raw)
+	_, isAlive := l.shard.State.Lease(id)
+	return !isAlive && l.shard.State.OwnsHash(id.HomeHash())
+}

@@ -1,0 +1,106 @@
+package datagroup
+
+import (
+	"slices"
+	"time"
+
+	"lockd/internal/overload"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+	"lockd/sharding/shardpb"
+)
+
+const (
+	// windowBytes has room for about 20 full batches or 2,000 single commands, which take tens of milliseconds to apply.
+	windowBytes = 256 << 10
+	// maxQueueAge is half of the shortest grace period, so that a retry reaches its place in a lock's queue (R13).
+	maxQueueAge = 500 * time.Millisecond
+)
+
+// OverloadPolicy tells the replica which requests go first, and which it may refuse (R35).
+func (s *Shard) OverloadPolicy() *overload.Policy {
+	return &overload.Policy{WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal}
+}
+
+func isRenewal(query any) bool {
+	switch query.(type) {
+	case *shardpb.KeepaliveQuery, *shardpb.ChangeTTL:
+		return true
+	}
+	return false
+}
+
+func (s *Shard) examine(data []byte) overload.Request {
+	cmd, err := lease.DecodeCommand(data)
+	if err != nil { // Apply reports it
+		return overload.Request{Shed: func() ([]byte, func(any) any) { return data, nil }}
+	}
+	return overload.Request{Keys: retryKeys(cmd), Shed: func() ([]byte, func(any) any) { return s.shed(cmd, data) }}
+}
+
+// retryKeys returns what a command has in common with its retries, and with further requests of its wait. A collision
+// only spares a request.
+func retryKeys(cmd *leasepb.Command) (keys []string) {
+	for _, id := range [][]byte{cmd.Key.GetHash(), cmd.Key.GetCanonicalHash(), cmd.GetBatch().GetLane()} {
+		if len(id) > 0 {
+			keys = append(keys, string(id))
+		}
+	}
+	if a := cmd.GetAcquire(); a.GetOneShot() == nil {
+		for _, l := range a.GetLocks() {
+			keys = append(keys, string(a.Lease)+l.GetNamespace()+"/"+l.GetLock())
+		}
+	}
+	return keys
+}
+
+// shed implements overload.Request.Shed for a command and its encoding.
+func (s *Shard) shed(cmd *leasepb.Command, data []byte) (rest []byte, complete func(any) any) {
+	isNew := s.State.NewWork(cmd)
+	switch {
+	case !slices.Contains(isNew, true):
+		return data, nil
+	case cmd.GetCreateLease() != nil:
+		s.noteShed(overload.Lease, 1)
+		return nil, nil
+	case !slices.Contains(isNew, false):
+		s.noteShed(overload.Acquire, len(isNew))
+		return nil, nil
+	}
+	// An entry may have any part of a batch. The lane records nothing for the other positions (R31).
+	batch := cmd.GetBatch()
+	var kept []*leasepb.BatchOperation
+	for i, op := range batch.Operations {
+		if !isNew[i] {
+			kept = append(kept, op)
+		}
+	}
+	batch.Operations = kept
+	s.noteShed(overload.Acquire, len(isNew)-len(kept))
+	return shardpb.MustMarshal(cmd), func(result any) any {
+		if r, ok := result.(*leasepb.Result); ok && r.GetCode() == leasepb.Code_OK {
+			return &leasepb.Result{Outcomes: withShedOutcomes(r.Outcomes, isNew)}
+		}
+		return result
+	}
+}
+
+// withShedOutcomes returns the outcomes of a whole batch, given those of its applied operations.
+func withShedOutcomes(applied []*leasepb.BatchOutcome, isShed []bool) []*leasepb.BatchOutcome {
+	refusal := &leasepb.BatchOutcome{Code: leasepb.Code_UNAVAILABLE, Detail: "overloaded"}
+	all := make([]*leasepb.BatchOutcome, len(isShed))
+	for i := range all {
+		if isShed[i] {
+			all[i] = refusal
+		} else {
+			all[i], applied = applied[0], applied[1:]
+		}
+	}
+	return all
+}
+
+func (s *Shard) noteShed(kind overload.Kind, count int) {
+	if s.config.Host != nil {
+		s.config.Host.NoteShed(uint64(s.id), kind, count)
+	}
+}
