@@ -127,6 +127,10 @@ func (run *batchRun) decide(op *leasepb.BatchOperation, out *leasepb.BatchOutcom
 		refuseForLaneBudget(out)
 		return
 	}
+	if o.isUnmeteredRefusal(op) && !run.hasRoomForRefusal() {
+		refuseForLaneBudget(out)
+		return
+	}
 	if run.added == nil {
 		run.added = make(laneOutcomes, 0, len(run.cmd.Operations))
 	}
@@ -135,6 +139,26 @@ func (run *batchRun) decide(op *leasepb.BatchOperation, out *leasepb.BatchOutcom
 	run.added[len(run.added)-1].fill(out)
 	s.fillSlots(op, &o, out)
 	out.Detail = detail
+}
+
+// isUnmeteredRefusal reports whether access rules and quotas put no bound on how many such outcomes a caller can cause:
+// they have refused the operation themselves, or it is a release, which they do not count.
+func (o *laneOutcome) isUnmeteredRefusal(op *leasepb.BatchOperation) bool {
+	switch leasepb.Code(o.code) {
+	case leasepb.Code_OK:
+		return false
+	case leasepb.Code_REFUSED_BY_NODE, leasepb.Code_QUOTA_EXCEEDED, leasepb.Code_TOO_MANY_LEASES,
+		leasepb.Code_GROUP_FULL:
+		return true
+	}
+	return op.IsRelease
+}
+
+// hasRoomForRefusal keeps half of the budget from unmetered refusals, so that they cannot stop the batches of other
+// callers. A refusal that is not recorded must not be reported as final, because a copy of the batch may succeed.
+func (run *batchRun) hasRoomForRefusal() bool {
+	s := run.state
+	return run.roomBytes-laneOutcomeBytes >= s.laneBudget/2 || s.followsOldRule(oldRefusalsFillLanes)
 }
 
 func refuseForLaneBudget(out *leasepb.BatchOutcome) {
