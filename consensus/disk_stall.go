@@ -53,14 +53,21 @@ func (c *peerContacts) noteStallHint(m *raftpb.Message) {
 	}
 }
 
-// stepAsideOnHungDisk gives up the leadership if this node's disk hangs and that of another voter
-// works. raft has no call to step down, so this leader asks the most advanced voter to take over,
-// and sends no other messages in its term (R21).
+// stepAsideOnHungDisk gives up the leadership if this node's disk hangs and the other voters
+// can elect a successor. raft has no call to step down, so this leader asks the most advanced voter
+// to take over, and sends no other messages in its term (R21).
 //
 // If all disks are slow, the leader stays: elections need writes too, and the group would
 // have no leader until the disks are faster.
 func (r *Replica) stepAsideOnHungDisk(now time.Duration) {
-	if r.leadership.leadingTerm != 0 && (r.isOvertaken(now) || r.isStalledAlone(now)) {
+	if r.leadership.leadingTerm == 0 {
+		return
+	}
+	// A voter reports a stall only after diskStalledAfter. Until then, only a write shows that its disk works.
+	// A leader that has not begun to serve renews nothing, so it has no reason to stay.
+	shouldYield := r.isOvertaken(now) &&
+		(!r.leadership.isAnnounced || r.canOthersElect(now, r.durability.durableIndex+1))
+	if shouldYield || r.isStalledAlone(now) {
 		r.giveUpLeadership(r.leadership.leadingTerm)
 	}
 }
@@ -94,16 +101,18 @@ func (r *Replica) isStalledAlone(now time.Duration) bool {
 		return false
 	}
 	best, match := r.mostAdvancedVoter()
-	return best != 0 && r.isRecentlyActive(now, best) && match >= r.durability.durableIndex && r.canOthersElect(now)
+	return best != 0 && r.isRecentlyActive(now, best) && match >= r.durability.durableIndex && r.canOthersElect(now, 0)
 }
 
 // canOthersElect reports whether the other voters with working disks are a quorum. A vote needs a
 // write, so without them a hand-over would leave the group with no leader to renew its leases.
-func (r *Replica) canOthersElect(now time.Duration) bool {
+// Only voters that have written the log up to minIndex count.
+func (r *Replica) canOthersElect(now time.Duration, minIndex uint64) bool {
+	progress := r.rawNode.Status().Progress
 	hasMajority := func(voters []uint64) bool {
 		working := 0
 		for _, id := range voters {
-			if id != r.id && r.isRecentlyActive(now, id) {
+			if id != r.id && r.isRecentlyActive(now, id) && progress[id].Match >= minIndex {
 				working++
 			}
 		}

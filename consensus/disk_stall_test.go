@@ -74,6 +74,30 @@ func TestStalledLeaderStaysIfNoSuccessorCanBeElected(t *testing.T) {
 	}
 }
 
+// Node 2 has written an entry that the leader has not, so raft counts it as committed. No replica may apply it yet.
+func TestR21OvertakenLeaderServesIfNoSuccessorCanBeElected(t *testing.T) {
+	for name, disable := range map[string]func(*testNet){
+		"node 3 hangs too": func(n *testNet) { n.nodes[3].slow = true },
+		"node 3 is down":   func(n *testNet) { n.drop = isolate(3) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNet(t, 3)
+			n.elect(1)
+			disable(n)
+			n.nodes[1].slow = true
+			n.propose(1, "a")
+			n.deliver()
+			n.runTicks(10 * testElection)
+			q := n.query(1, "a")
+			n.deliver()
+			q.want(t, "query", false)
+			if applied := n.nodes[2].sm.list; len(applied) > 0 {
+				t.Errorf("node 2 has applied %q, which the query has not seen", applied)
+			}
+		})
+	}
+}
+
 func TestLeaderIsConfirmedWhileAllDisksHang(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -150,7 +174,7 @@ func TestBacklogOfAHungFollowerIsBounded(t *testing.T) {
 }
 
 func TestRequestsThatWaitForAHungLeaderAreBounded(t *testing.T) {
-	n := newTestNet(t, 1)
+	n := newTestNet(t, 3)
 	n.elect(1)
 	n.nodes[1].slow = true
 	for range maxPendingWrites {
@@ -162,9 +186,9 @@ func TestRequestsThatWaitForAHungLeaderAreBounded(t *testing.T) {
 			refused++
 		}
 	}
-	n.query(1, "a") // its round waits for the write
+	n.query(1, "a") // its round waits for the followers
 	queries := slices.Repeat([]Query{{MachineQuery: "a", Done: func(_ any, err error) { count(err) }}}, maxQueuedRequests)
-	changes := slices.Repeat([]MemberChangeRequest{{MemberChange: addLearner(2), Done: count}}, maxQueuedChanges)
+	changes := slices.Repeat([]MemberChangeRequest{{MemberChange: addLearner(4), Done: count}}, maxQueuedChanges)
 	for range 2 {
 		n.turn(1, func(r *Replica) {
 			r.handleQueries(n.now, queries)

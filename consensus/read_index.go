@@ -94,9 +94,15 @@ func (r *Replica) requestReadIndex(now time.Duration, rd *readIndexRound) {
 // confirmReadIndex records that a quorum has confirmed this leadership. An answer to any
 // request of the round counts, because all were sent after the queries arrived. If only
 // the last one counted, slow answers would always come too late.
+//
+// The queries do not wait for entries beyond commitLimit, or a hung disk would stop all
+// renewals. No replica had applied those when the queries arrived: this leader has applied
+// all entries of earlier terms, has sent no commit index beyond the limit (R2), and the
+// confirmation shows that there was no later leader. They are like entries whose
+// acknowledgements are still on their way.
 func (r *Replica) confirmReadIndex(s raft.ReadState) {
 	if rd := r.pendingReads.currentRound; rd != nil && rd.term == r.leadership.leadingTerm && slices.Contains(rd.requestContexts, string(s.RequestCtx)) {
-		rd.readIndex, rd.isConfirmed = s.Index, true
+		rd.readIndex, rd.isConfirmed = min(s.Index, r.durability.commitLimit()), true
 	}
 }
 
