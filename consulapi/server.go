@@ -39,6 +39,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/founding"
+	"lockd/internal/links"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -61,6 +62,8 @@ type Config struct {
 	// called for requests with which programs keep their locks or give them back. Among
 	// them are reads: a program that cannot read its key gives the lock up.
 	CountRequest func(*access.Caller) error
+	// Links, if set, is sharding.Node.Links. A node that is cut off closes the connections of failed requests.
+	Links *links.Monitor
 }
 
 // Server is the http.Handler of Consul's API. Its methods are safe for concurrent use.
@@ -263,6 +266,8 @@ func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
 		path := access.HideSecrets(r.URL.Path)
 		s.cfg.Logger.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("unexpected error")
 		err = errors.New("this is a fault of the service; its log has more")
+	case !errors.Is(err, lease.ErrQuotaExceeded):
+		s.cfg.Links.CloseIfCutOff(r.Context(), w.Header())
 	}
 	http.Error(w, access.HideSecrets(err.Error()), status)
 }

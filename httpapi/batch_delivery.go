@@ -60,6 +60,7 @@ func (x *requestContext) writeBatchResults(ops batchOperations, secrets *leasePr
 		switch {
 		case op.err != nil:
 			err, p := op.err, problemFor(op.err)
+			x.closeIfCutOff(err)
 			x.server.countRefusal(&x.caller.Caller, x.clientAddress, x.requestID, err, p)
 			if count := x.server.cfg.CountBatchFailure; count != nil {
 				count(string(batchKindNames[op.kind]), p.code)

@@ -359,6 +359,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			a.writeString("lease_id", leaseIDPart(string(*secret)))
 			a.writeString("code", ProblemCode(refusals[i]))
 		case renewals[0].Err != nil:
+			x.closeIfCutOff(renewals[0].Err)
 			a.writeString("lease_id", renewals[0].Lease.String())
 			a.writeString("code", ProblemCode(renewals[0].Err))
 			renewals = renewals[1:]

@@ -104,6 +104,7 @@ func (x *requestContext) replyError(err error) {
 		x.logUnexpected(err)
 		err = errInternal
 	}
+	x.closeIfCutOff(err)
 	h := x.Header()
 	h["Content-Type"] = problemContentType
 	a := x.response.beginDocument()
@@ -114,6 +115,14 @@ func (x *requestContext) replyError(err error) {
 	a.writeString("code", p.code)
 	x.writeErrorDetails(h, err)
 	x.replyDocument(p.statusCode) // an error means that the client has disconnected
+}
+
+// closeIfCutOff is called with each error in a response, also of one operation among many (R39).
+func (x *requestContext) closeIfCutOff(err error) {
+	status := problemFor(err).statusCode
+	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
+		x.server.cfg.Links.CloseIfCutOff(x.clientContext, x.Header())
+	}
 }
 
 func (x *requestContext) logUnexpected(err error) {

@@ -36,6 +36,7 @@ import (
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/links"
 )
 
 // Config has the settings of a Server. All fields are optional.
@@ -45,6 +46,8 @@ type Config struct {
 	// ClusterID returns the id of the node's cluster for the header Lockd-Cluster, or "" until the node
 	// knows it. Without an id, responses name no cluster, and requests that name one are refused.
 	ClusterID func() string
+	// Links is sharding.Node.Links. A node that is cut off closes the connections of failed requests.
+	Links *links.Monitor
 	// AuditLog records the requests that need force, operate, backup or admin.
 	AuditLog *audit.Log
 	// TokenUses returns what all nodes have recorded with NoteTokenUse, for the list of tokens.

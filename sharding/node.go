@@ -225,6 +225,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
 	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })
 	n.backgroundWork.Go(func() { n.adviseLeaderless(ctx) })
+	n.backgroundWork.Go(func() { n.watchLinks(ctx) })
 	n.backgroundWork.Go(func() { n.watchDeadlocks(ctx) })
 	if !certificates.ProveNames() {
 		n.backgroundWork.Go(func() { n.keepCertificate(ctx) })
@@ -435,11 +436,11 @@ func (n *Node) successor(g *consensus.Group, round int) consensus.NodeID {
 	return cmp.Or(Successor(n.core.Self, g.Status(), ready, round), Successor(n.core.Self, g.Status(), connected, round))
 }
 
-// connectedNodes tells for each other node whether it is connected.
+// connectedNodes returns this node, and those that are connected with it in both directions.
 func (n *Node) connectedNodes() map[consensus.NodeID]bool {
 	up := map[consensus.NodeID]bool{n.core.Self: true}
-	for _, p := range n.raftNode.Transport().PeerStatuses() {
-		up[consensus.NodeID(p.Node)] = p.Connected
+	for peer := range n.raftNode.Transport().Links() {
+		up[consensus.NodeID(peer)] = true
 	}
 	return up
 }

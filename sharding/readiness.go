@@ -79,6 +79,7 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		add(routing.SystemGroup, reason)
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
+	view := n.raftNode.Transport().Links()
 	for _, g := range n.sortedGroups() {
 		stored, known := n.catchUpGoals.appliedGoals.Load(g.ID())
 		goal, _ := stored.(uint64)
@@ -89,6 +90,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 			// Other nodes serve the group.
 		case n.knownLeader(g.Status()) == 0:
 			add(g.ID(), cmp.Or(n.leaderlessAdvice(g), "no leader is known"))
+		case !n.core.reachesLeader(g.Status(), view):
+			add(g.ID(), "this node and the leader are not connected in both directions")
 		case !known && !n.catchUpGoals.allAnswered.Load() || g.AppliedIndex() < goal:
 			add(g.ID(), "not caught up")
 		}

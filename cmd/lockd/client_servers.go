@@ -87,6 +87,7 @@ func newClientServers(
 	}{meteredBatchService{metered, node}, node}
 	rest := httpapi.New(httpapi.Config{
 		ClusterID: node.ClusterID,
+		Links:     node.Links(),
 		AuditLog:  auditLog,
 		TokenUses: node.TokenUses,
 		Activity:  activity.Read,
@@ -114,6 +115,7 @@ func newClientServers(
 		consul := consulapi.New(consulapi.Config{
 			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
+			Links: node.Links(),
 		}, service)
 		server := rest.NewConsulServer(consul)
 		server.Handler = meterConsul(server.Handler, m)

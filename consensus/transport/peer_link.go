@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"lockd/internal/links"
 )
 
 var (
@@ -29,7 +32,8 @@ type peerLink struct {
 	messageQueue  *messageQueue
 	pendingCalls  *pendingCalls
 	watchdog      watchdog
-	isDiskStalled atomic.Bool // at the peer
+	isDiskStalled atomic.Bool  // at the peer
+	reportedLinks atomic.Int32 // by the peer, or links.Unreported
 }
 
 // connectAndRun connects to the peer and runs the link until it breaks. It returns the
@@ -44,6 +48,7 @@ func (p *peer) connectAndRun() (wasUp bool, err error) {
 
 	l := &peerLink{peer: p, startedAt: time.Now(), messageQueue: &messageQueue{frameQueue: newFrameQueue(maxMessageBytes)}}
 	l.pendingCalls = newPendingCalls(func(pong streamRecord) { l.handlePong(c.hello, pong) })
+	l.reportedLinks.Store(links.Unreported)
 	p.activeLink.Store(l)
 	p.log.Info().Msg("link to peer is up")
 	var wg sync.WaitGroup
@@ -144,13 +149,27 @@ func (l *peerLink) sendPing() {
 
 const pongDiskStalled = 1 << 0
 
-// pongPayload returns Handler.LastSyncedCommit as a uvarint, and then an optional byte of flags.
+// pongPayload returns Handler.LastSyncedCommit as a uvarint, a byte of flags, and the number of this node's links as a
+// uvarint. Earlier releases send only the first one or two, and ignore the rest.
 func (t *Transport) pongPayload() []byte {
 	payload := binary.AppendUvarint(nil, t.handler.LastSyncedCommit())
+	var flags byte
 	if t.cfg.IsDiskStalled != nil && t.cfg.IsDiskStalled() {
-		payload = append(payload, pongDiskStalled)
+		flags |= pongDiskStalled
 	}
-	return payload
+	return binary.AppendUvarint(append(payload, flags), uint64(len(t.Links())))
+}
+
+// parsePongStatus decodes what follows the commit in a pong.
+func parsePongStatus(b []byte) (flags byte, linkCount int32) {
+	if len(b) == 0 {
+		return 0, links.Unreported
+	}
+	count, _, ok := cutUvarint(b[1:])
+	if !ok || count > math.MaxInt32 {
+		return b[0], links.Unreported
+	}
+	return b[0], int32(count)
 }
 
 // handlePong reports the answer to a ping to the handler.
@@ -158,7 +177,9 @@ func (l *peerLink) handlePong(by Hello, pong streamRecord) {
 	h := l.peer.transport.handler
 	if commit, n := binary.Uvarint(pong.payload); n > 0 {
 		h.PeerSynced(by, commit)
-		l.isDiskStalled.Store(len(pong.payload) > n && pong.payload[n]&pongDiskStalled != 0)
+		flags, linkCount := parsePongStatus(pong.payload[n:])
+		l.isDiskStalled.Store(flags&pongDiskStalled != 0)
+		l.reportedLinks.Store(linkCount)
 	}
 	h.PingAnswered(by, max(0, time.Since(l.startedAt)-time.Duration(pong.id)))
 }

@@ -45,6 +45,7 @@ func (t *Transport) serveRequests(stream grpc.ServerStream, from Hello) error {
 		end(err)
 		s.close()
 		if up {
+			t.inboundStreams.add(from.Node, -1)
 			t.connectionCounter.streamClosed(from)
 		}
 	})
@@ -77,6 +78,7 @@ func (s *requestSession) receiveRequests(stream grpc.ServerStream) (up bool, err
 			}
 			if !up {
 				up = true
+				s.transport.inboundStreams.add(s.clientHello.Node, 1)
 				s.transport.connectionCounter.streamOpened(s.clientHello)
 				if p := s.transport.lookupPeer(s.clientHello.Node); p != nil {
 					p.notePeerAlive()

@@ -37,6 +37,7 @@ type Transport struct {
 	handler           Handler
 	grpcServer        *grpc.Server
 	connectionCounter *connectionCounter
+	inboundStreams    inboundStreams
 	joinSlots         chan struct{} // limits concurrent join requests
 	refusals          *refusalLog
 
@@ -60,6 +61,7 @@ func New(cfg Config, h Handler) *Transport {
 		timeouts:          newTimeouts(cfg.ElectionTimeout),
 		handler:           h,
 		connectionCounter: &connectionCounter{handler: h, streamsByBoot: make(map[uint64]int)},
+		inboundStreams:    inboundStreams{byNode: make(map[uint64]int)},
 		joinSlots:         make(chan struct{}, maxConcurrentJoins),
 		refusals:          &refusalLog{log: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: refusalLogInterval}), onRefusal: cfg.OnRefusal},
 		localHello:        cfg.LocalHello,

@@ -117,6 +117,8 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 		return e.abandon(now, st, response{err: err})
 	case now > e.search.deadline+maxRepeatDelay:
 		return e.abandon(now, st, response{err: ErrNoAnswer})
+	case t.Node == 0 && e.isCutOffRenewal():
+		return e.abandon(now, st, response{err: errCutOff})
 	case t.Node == 0:
 		return RequestAction{Seek: true, Until: again}
 	}

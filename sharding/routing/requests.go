@@ -12,6 +12,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/internal/links"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
@@ -53,6 +54,8 @@ type Requests struct {
 	Peers        PeerCaller
 	// Closed is set when the node's groups have stopped. It ends the requests that still run.
 	Closed atomic.Bool
+	// Links knows which nodes lack links to their peers.
+	Links links.Monitor
 
 	idleRunners sync.Pool // of *RequestRunner, for RunAndWait
 }

@@ -27,7 +27,7 @@ var layers = [][]string{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
-	{"docs", "internal/overload", "internal/printable"},
+	{"docs", "internal/links", "internal/overload", "internal/printable"},
 }
 
 func layerOf(pkg string) int {

@@ -82,6 +82,7 @@ func (n *virtualNode) startProcess() {
 	}
 	p.restAPI = httpapi.New(httpapi.Config{
 		Config: guard.Config{Logger: log, AllowedHosts: []string{n.host()}}, ClusterID: p.clusterNode.ClusterID,
+		Links: p.clusterNode.Links(),
 	}, p.clusterNode)
 	p.httpServer = httpapi.NewHTTPServer(p.restAPI)
 	p.httpServer.ConnState = func(_ net.Conn, state http.ConnState) {

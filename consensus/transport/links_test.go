@@ -1,0 +1,53 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"lockd/internal/links"
+)
+
+func TestLinkNeedsBothDirections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfgs := configs(t, newPipes(), 3)
+		dial, blocked := cfgs[0].Dialer, cfgs[0].PeerAddresses[3]
+		cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == blocked {
+				return nil, errors.New("blocked")
+			}
+			return dial(ctx, addr)
+		}
+		var nodes []*Transport
+		for _, cfg := range cfgs {
+			nodes = append(nodes, startNode(t, cfg, &fakeHandler{}))
+		}
+		time.Sleep(2 * time.Second)
+		for i, want := range []links.View{{2: 2}, {1: 1, 3: 1}, {2: 2}} {
+			if got := nodes[i].Links(); !maps.Equal(got, want) {
+				t.Errorf("node %d has the links %v, want %v", i+1, got, want)
+			}
+		}
+	})
+}
+
+func TestPongsOfAllReleases(t *testing.T) {
+	for status, want := range map[string]struct {
+		flags byte
+		links int32
+	}{
+		"":                         {0, links.Unreported},
+		"\x01":                     {pongDiskStalled, links.Unreported},
+		"\x00\x00":                 {0, 0},
+		"\x01\x04later fields":     {pongDiskStalled, 4},
+		"\x00\xff\xff\xff\xff\x7f": {0, links.Unreported},
+	} {
+		if flags, count := parsePongStatus([]byte(status)); flags != want.flags || count != want.links {
+			t.Errorf("%q: flags %d and %d links, want %+v", status, flags, count, want)
+		}
+	}
+}

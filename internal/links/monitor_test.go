@@ -1,0 +1,112 @@
+package links
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"testing"
+)
+
+func observe(m *Monitor, times int, view View, needed ...uint64) {
+	for range times {
+		m.Observe(Observation{Self: 1, View: view, NeededPeers: needed})
+	}
+}
+
+func TestR39OnlyACutOffNodeClosesConnections(t *testing.T) {
+	for name, tt := range map[string]struct {
+		view   View
+		needed []uint64
+		times  int
+		want   string
+	}{
+		"single node":        {nil, nil, 100, ""},
+		"one of two peers":   {View{2: 2}, []uint64{2, 3}, 100, ""},
+		"two of four peers":  {View{2: 2, 3: 2}, []uint64{2, 3, 4, 5}, 100, ""},
+		"older peers":        {View{2: Unreported}, []uint64{2, 3}, 100, ""},
+		"links are reopened": {nil, []uint64{2, 3}, cutOffAfter - 1, ""},
+		"no peer":            {nil, []uint64{2, 3}, cutOffAfter, "close"},
+		"one of four peers":  {View{2: 4}, []uint64{2, 3, 4, 5}, cutOffAfter, "close"},
+	} {
+		m, header := new(Monitor), http.Header{}
+		observe(m, tt.times, tt.view, tt.needed...)
+		m.CloseIfCutOff(context.Background(), header)
+		if got := header.Get("Connection"); got != tt.want {
+			t.Errorf("%s: Connection is %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestIdleConnectionsStayWhileAGroupWorks(t *testing.T) {
+	m, server := new(Monitor), new(http.Server)
+	for _, servesData := range []bool{false, true, false} {
+		m.Observe(Observation{ServesData: servesData})
+		if first, second := m.beginSweep(server), m.beginSweep(server); first == servesData || second {
+			t.Errorf("serves data: %v: sweeps are %v and %v", servesData, first, second)
+		}
+	}
+}
+
+func TestR39SuccessorHasMoreLinks(t *testing.T) {
+	for name, tt := range map[string]struct {
+		view View
+		want uint64
+	}{
+		"all links":                {View{2: 2, 3: 2}, 0},
+		"dead node":                {View{2: 1}, 0},
+		"broken link":              {View{2: 2}, 2},
+		"broken link and old peer": {View{2: Unreported}, 0},
+		"link of two others":       {View{2: 1, 3: 1}, 0},
+		"two better nodes":         {View{2: 3, 3: 4}, 3},
+		"better one is no voter":   {View{2: 2, 4: 3}, 0},
+	} {
+		m := new(Monitor)
+		var got []uint64
+		for range moveAfter {
+			observe(m, 1, tt.view)
+			got = append(got, m.Successor(1, 2, []uint64{2, 3}))
+		}
+		if want := append(make([]uint64, moveAfter-1), tt.want); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestGroupThatKeepsReturningBacksOff(t *testing.T) {
+	m, term := new(Monitor), uint64(2)
+	transfersIn := func(observations int) (transfers int) {
+		for range observations {
+			observe(m, 1, View{2: 2})
+			if m.Successor(1, term, []uint64{2}) != 0 {
+				transfers++
+				term += 2
+			}
+		}
+		return transfers
+	}
+	if got := transfersIn(31 * moveAfter); got != 5 {
+		t.Errorf("%d transfers, want 5", got)
+	}
+	observe(m, 1, View{2: 2, 3: 2})
+	if got := transfersIn(moveAfter); got != 1 {
+		t.Errorf("%d transfers after the link broke again, want 1", got)
+	}
+}
+
+func TestRepairedLinkIsNotTrustedImmediately(t *testing.T) {
+	m, whole, broken := new(Monitor), View{2: 2, 3: 2}, View{2: 1, 3: 1}
+	for i, step := range []struct {
+		times int
+		view  View
+		want  bool
+	}{
+		{1, broken, true}, {1, whole, false}, // as while a node starts
+		{moveAfter, broken, true}, {trustAfter - 1, whole, true}, {1, whole, false},
+		{1, View{3: 1}, true},
+	} {
+		observe(m, step.times, step.view)
+		if m.LacksLinks(2) != step.want || m.LacksLinks(1) {
+			t.Errorf("step %d: node 1 lacks links: %v, node 2: %v", i, m.LacksLinks(1), m.LacksLinks(2))
+		}
+	}
+}

@@ -1,0 +1,26 @@
+package routing
+
+import (
+	"time"
+
+	"lockd/api"
+	"lockd/sharding/shardpb"
+)
+
+var errCutOff = &api.UnavailableError{
+	RetryAfter: 100 * time.Millisecond,
+	Reason:     "this node is cut off from most of its peers",
+}
+
+// isCutOffRenewal reports whether the request should fail instead of waiting for a leader (R39). A balancer may send
+// several retries in a row to this node, and a TTL of 10 s has room for only four searches.
+func (e *LeaderRequest) isCutOffRenewal() bool {
+	isRenewal := false
+	switch j := e.job.(type) {
+	case *KeepaliveBatch:
+		isRenewal = true
+	case *QueryRequest:
+		_, isRenewal = j.Query.(*shardpb.ChangeTTL)
+	}
+	return isRenewal && e.search.requests.Links.IsCutOff()
+}
