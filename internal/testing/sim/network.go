@@ -25,6 +25,7 @@ type simulatedNetwork struct {
 // networkLink is one direction between two machines. The zero value is a good link.
 type networkLink struct {
 	isCut         bool
+	isFirewalled  bool // the sender can open no connection, but responds on those of the receiver
 	extraDelay    time.Duration
 	lossRate      float64 // of raft messages; connections retransmit
 	duplicateRate float64
@@ -66,7 +67,7 @@ func (w *simulatedNetwork) sendRaftMessage(from *simulatedNode, id consensus.Gro
 	from.traceEvent("send", uint64(id)<<48|m.To, uint64(m.Type)<<48|m.Index, func() string { return describeMessage(m) })
 	s.reference.checkSentMessage(from, id, m)
 	to := w.nodeWithID(consensus.NodeOf(m.To))
-	if to == nil || !from.knowsMember(to) || w.isKeptApart(from, to) {
+	if to == nil || !from.knowsMember(to) || w.isKeptApart(from, to) || w.linkBetween(from, to).isFirewalled {
 		w.reportUnreachable(from, id, consensus.NodeOf(m.To))
 		if m.Type == raftpb.MsgSnap {
 			from.postToReplica(id, func(r *consensus.Replica) { r.ReportSnapshot(consensus.ReplicaID(m.To), false) })
@@ -251,7 +252,9 @@ func (w *simulatedNetwork) connectUntilDone(from, to *simulatedNode) {
 		if w.connectionBetween(from, to) != nil {
 			return
 		}
-		if !to.isServing() || to.load.isPaused || w.linkBetween(from, to).isCut || w.linkBetween(to, from).isCut || !w.exchangeHellos(from, to) {
+		out, back := w.linkBetween(from, to), w.linkBetween(to, from)
+		isBlocked := out.isCut || out.isFirewalled || back.isCut
+		if !to.isServing() || to.load.isPaused || isBlocked || !w.exchangeHellos(from, to) {
 			w.connectUntilDone(from, to)
 			return
 		}

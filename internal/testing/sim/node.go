@@ -192,6 +192,7 @@ func (n *simulatedNode) enterCluster() error {
 		return err
 	}
 	n.tickReplicas()
+	n.observeLinks()
 	n.announceFormat()
 	n.sim.network.connectWithAll(n)
 	return nil
