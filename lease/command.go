@@ -92,7 +92,14 @@ func operationOf(cmd *leasepb.Command) operation {
 	case *leasepb.Command_RemoteLeasesEmpty:
 		return remoteLeasesEmpty{op.RemoteLeasesEmpty}
 	case *leasepb.Command_Freeze:
+		if op.Freeze.GetCopiesAhead() {
+			return moveStep{op.Freeze.Move, (*State).applyFreezeAfterCopy}
+		}
 		return moveStep{op.Freeze.GetMove(), (*State).applyFreeze}
+	case *leasepb.Command_CopyRecords:
+		return copyRecords{op.CopyRecords}
+	case *leasepb.Command_AgeRecords:
+		return ageRecords{op.AgeRecords}
 	case *leasepb.Command_Import:
 		return importChunk{op.Import}
 	case *leasepb.Command_Activate:

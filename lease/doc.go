@@ -22,7 +22,7 @@
 //	intent         txn_prepare.go    replacement      the coordinator's Prepare and Finish
 //	endedLease     lease_end.go      replacement      the end of a lease, until other groups have dropped it
 //	keyRecord      key_record.go     setKeyRecord     the events in key_states.go
-//	laneRecord     lane.go           replacement      batches; the leader's ForgetLanes
+//	laneRecord     lane.go           replacement      batches; the leader's AgeRecords
 //
 // The indexes and totals in state_derived.go follow from the records, and are rebuilt from a snapshot.
 //

@@ -43,8 +43,9 @@ type keyRecord struct {
 	lockEntries []*lockEntry
 
 	// Retention.
+	retention       retention
 	index           uint64 // identifies the record for ForgetKeys; 0 while it is pending
-	remainingMillis int64  // the last checkpoint, or 0 (R25)
+	remainingMillis int64  // what was left at the last move or checkpoint, or 0
 	waitMillis      int64  // a numbered, superseding or withdrawn acquire may be sent again for so much longer
 	isInSpare       bool   // it counts towards the spare, and not the budget for keys (key_budget.go)
 
@@ -80,7 +81,7 @@ func (k *keyRecord) summary() keySummary {
 	}
 	return keySummary{
 		keyRef: keyRef{homeHash: k.homeHash, hash: k.hash}, state: k.state, index: k.index,
-		extraMillis: extraMillis, remainingMillis: k.remainingMillis,
+		extraMillis: extraMillis, remainingMillis: k.remainingMillis, retention: k.retention,
 	}
 }
 
@@ -93,7 +94,11 @@ func (k keySummary) expiryTimer() TimerChange {
 // keyRecord returns a copy of the record of a key, or nil. The same key with another home is a
 // different key (R8).
 func (s *State) keyRecord(home uint64, hash KeyHash) *keyRecord {
-	return s.keyRecords.Get(keyRef{homeHash: home, hash: hash})
+	k := s.keyRecords.Get(keyRef{homeHash: home, hash: hash})
+	if k == nil || !s.OwnsHash(home) { // the copies of a move may be outdated
+		return nil
+	}
+	return k
 }
 
 // setKeyRecord stores a new record, or one that replaces another.
@@ -104,7 +109,8 @@ func (s *State) setKeyRecord(k *keyRecord) {
 	if k.replayRule == replayAlways {
 		k.lockEntries = withoutSlots(k.lockEntries)
 	}
-	s.keyRecords.Set(k)
+	existed := s.keyRecords.Set(k)
+	s.noteKeyChange(keyRef{homeHash: k.homeHash, hash: k.hash}, existed, true)
 }
 
 // withoutMetadata returns the entries without their metadata, which no answer has. Otherwise the
@@ -127,8 +133,16 @@ func withoutMetadata(entries []*lockEntry) []*lockEntry {
 
 func (s *State) deleteKeyRecord(k *keyRecord) { s.deleteKey(k.summary()) }
 
+// deleteKeyAt deletes a key if it exists.
+func (s *State) deleteKeyAt(ref keyRef) {
+	if k, found := s.keyRecords.Summary(ref); found {
+		s.deleteKey(k)
+	}
+}
+
 func (s *State) deleteKey(k keySummary) {
 	s.keyRecords.Delete(k.keyRef)
+	s.noteKeyChange(k.keyRef, true, false)
 	if !k.state.isPending() {
 		s.stopTimer(k.expiryTimer())
 	}
@@ -139,7 +153,7 @@ func (s *State) rememberKey(k *keyRecord) {
 	if k.index = k.sendCount; !k.isNumbered() {
 		k.index = s.nextNumber()
 	}
-	k.remainingMillis = 0
+	k.remainingMillis, k.retention = 0, s.newRetention()
 	s.setKeyRecord(k)
 	s.startTimer(k.summary().expiryTimer())
 }
@@ -197,7 +211,8 @@ func (s *State) dropPendingKey(ref keyRef) {
 	s.dropKey(k)
 }
 
-// forgetKeys deletes keys when their retention has ended on the leader's clock.
+// forgetKeys deletes keys when their retention has ended on the leader's clock. Its timers date from before
+// format 7; see retention.go.
 type forgetKeys struct{ *leasepb.ForgetKeys }
 
 func (cmd forgetKeys) validate() string {

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"bytes"
 	"iter"
 	"slices"
 
@@ -16,6 +15,9 @@ import (
 type keyTable struct {
 	tree *btree.BTreeG[packedKey]
 	keySizes
+	// Each record is in one of these indexes.
+	pending    *btree.BTreeG[keyRef]
+	retentions retentionIndex
 	// codec lends its buffer to Get and Set. Scans have their own, because several goroutines may scan a frozen range.
 	codec snapshotCodec
 }
@@ -28,19 +30,21 @@ type packedKey struct {
 }
 
 func newKeyTable() *keyTable {
-	return &keyTable{tree: newOrderedTree(func(a, b packedKey) bool {
-		if a.homeHash != b.homeHash {
-			return a.homeHash < b.homeHash
-		}
-		return bytes.Compare(a.hash[:], b.hash[:]) < 0
-	})}
+	return &keyTable{
+		tree:    newOrderedTree(func(a, b packedKey) bool { return lessKeyRef(a.keyRef, b.keyRef) }),
+		pending: newOrderedTree(lessKeyRef), retentions: newRetentionIndex(),
+	}
 }
 
 // Len returns the number of records.
 func (t *keyTable) Len() int { return t.tree.Len() }
 
 // Copy returns an independent table, in O(1).
-func (t *keyTable) Copy() *keyTable { return &keyTable{tree: t.tree.Copy(), keySizes: t.keySizes} }
+func (t *keyTable) Copy() *keyTable {
+	return &keyTable{
+		tree: t.tree.Copy(), keySizes: t.keySizes, pending: t.pending.Copy(), retentions: t.retentions.clone(),
+	}
+}
 
 // Get returns a record, or nil.
 func (t *keyTable) Get(ref keyRef) *keyRecord {
@@ -71,18 +75,40 @@ func (t *keyTable) Load(k *keyRecord) (replaced bool) {
 }
 
 func (t *keyTable) store(insert func(packedKey) (packedKey, bool), p packedKey) bool {
-	t.add(p.sizes(&t.codec), indexed)
 	old, replaced := insert(p)
 	if replaced {
-		t.add(old.sizes(&t.codec), unindexed)
+		t.index(old, unindexed)
 	}
+	t.index(p, indexed)
 	return replaced
+}
+
+func (t *keyTable) index(p packedKey, change int64) {
+	t.add(p.beginReading(&t.codec, maxPackedSummary), change)
+	var k keySummary
+	switch k.code(&t.codec); {
+	case !k.state.isPending():
+		t.retentions.update(p.keyRef, k.retention, change)
+	case change == indexed:
+		t.pending.Set(p.keyRef)
+	default:
+		t.pending.Delete(p.keyRef)
+	}
+}
+
+// changeSummary changes a record, if it exists, without unpacking its locks.
+func (t *keyTable) changeSummary(ref keyRef, change func(*keySummary)) {
+	if p, found := t.tree.Get(packedKey{keyRef: ref}); found {
+		k := p.summary(&t.codec)
+		change(&k)
+		t.store(t.tree.Set, p.withSummary(k, &t.codec))
+	}
 }
 
 // Delete removes a record if it exists.
 func (t *keyTable) Delete(ref keyRef) {
 	if old, found := t.tree.Delete(packedKey{keyRef: ref}); found {
-		t.add(old.sizes(&t.codec), unindexed)
+		t.index(old, unindexed)
 	}
 }
 
@@ -112,10 +138,12 @@ func (t *keyTable) moveTo(to *keyTable, in hashRanges) {
 	}
 }
 
-// addAll copies the records of another table.
-func (t *keyTable) addAll(from *keyTable) {
-	for p := range from.tree.Scan {
-		t.store(t.tree.Set, p)
+// movePendingTo is moveTo for the pending records.
+func (t *keyTable) movePendingTo(to *keyTable, in hashRanges) {
+	firstAt := func(hash uint64) keyRef { return keyRef{homeHash: hash} }
+	for _, ref := range slices.Collect(itemsIn(t.pending, in, firstAt, func(r keyRef) uint64 { return r.homeHash })) {
+		to.Load(t.Get(ref))
+		t.Delete(ref)
 	}
 }
 
@@ -126,16 +154,18 @@ type keySummary struct {
 	index uint64
 	// extraMillis is how much longer than KeyRetention the record is kept.
 	extraMillis, remainingMillis int64
+	retention                    retention
 }
 
 // maxPackedSummary bounds the bytes of the sizes and the summary at the start of a packedKey.
-const maxPackedSummary = 64
+const maxPackedSummary = 96
 
 func (k *keySummary) code(c *snapshotCodec) {
 	codeNumber(c, &k.state)
 	codeNumber(c, &k.index)
 	codeNumber(c, &k.extraMillis)
 	codeNumber(c, &k.remainingMillis)
+	k.retention.code(c)
 }
 
 func (z *keySizes) code(c *snapshotCodec) {
@@ -162,7 +192,15 @@ func (p packedKey) beginReading(c *snapshotCodec, length int) (sizes keySizes) {
 	return sizes
 }
 
-func (p packedKey) sizes(c *snapshotCodec) keySizes { return p.beginReading(c, maxPackedSummary) }
+func (p packedKey) withSummary(k keySummary, c *snapshotCodec) packedKey {
+	sizes := p.beginReading(c, maxPackedSummary)
+	new(keySummary).code(c)
+	rest := p.fields[len(c.readBuffer)-len(c.fields):]
+	c.isReading, c.fields = false, c.readBuffer[:0]
+	sizes.code(c)
+	k.code(c)
+	return packedKey{keyRef: p.keyRef, fields: string(c.fields) + rest}
+}
 
 func (p packedKey) summary(c *snapshotCodec) keySummary {
 	p.beginReading(c, maxPackedSummary)
@@ -176,7 +214,7 @@ func (p packedKey) unpack(c *snapshotCodec) *keyRecord {
 	var summary keySummary
 	summary.code(c)
 	k := &keyRecord{
-		homeHash: p.homeHash, hash: p.hash,
+		homeHash: p.homeHash, hash: p.hash, retention: summary.retention,
 		state: summary.state, index: summary.index, remainingMillis: summary.remainingMillis,
 	}
 	if k.codePacked(c); c.err != nil {

@@ -13,9 +13,9 @@ import (
 // no namespace, so a move copies all records, and the old group keeps its own.
 
 // Sizes of a lane's record, and the budget of all records of a group, in bytes. They are part of the format, because
-// all replicas must refuse the same operations. The budget also limits what the records add to every move.
+// all replicas must refuse the same operations.
 const (
-	laneRecordBytes   = 300 // with its timer at the leader
+	laneRecordBytes   = 300 // with its indexes
 	laneOutcomeBytes  = 32
 	defaultLaneBudget = 16 << 20
 )
@@ -32,8 +32,11 @@ type laneRecord struct {
 	// record then matches neither, because it cannot list the outcomes of both.
 	isAmbiguous bool
 	// index identifies the last use of the record for ForgetLanes.
-	index    uint64
-	outcomes laneOutcomes
+	index     uint64
+	outcomes  laneOutcomes
+	retention retention
+	// isCopy is set from a move until the next use in this group.
+	isCopy bool
 }
 
 // laneOutcome is the recorded outcome of an operation.
@@ -77,7 +80,18 @@ func (outcomes laneOutcomes) union(others laneOutcomes) laneOutcomes {
 
 func lessLaneRecord(a, b *laneRecord) bool { return bytes.Compare(a.id[:], b.id[:]) < 0 }
 
+func (r *laneRecord) ref() keyRef { return keyRef{hash: KeyHash(r.id)} }
+
+// sizeBytes returns what the record takes of the budget. A copy was counted by the group that it comes from, and must
+// not displace the lanes that this group carried before the move.
 func (r *laneRecord) sizeBytes() int64 {
+	if r.isCopy {
+		return 0
+	}
+	return r.memoryBytes()
+}
+
+func (r *laneRecord) memoryBytes() int64 {
 	return laneRecordBytes + laneOutcomeBytes*int64(len(r.outcomes))
 }
 
@@ -94,13 +108,34 @@ func (s *State) laneRecord(id laneID) *laneRecord {
 // storeLane replaces the record of a lane, and starts its retention anew. The new index voids a ForgetLanes that is
 // already proposed.
 func (s *State) storeLane(r laneRecord) {
-	r.index = s.nextNumber()
-	if old, replaced := s.lanes.Set(&r); replaced {
-		s.derived.laneBytes -= old.sizeBytes()
+	r.index, r.retention = s.nextNumber(), s.newRetention()
+	if old := s.setLane(&r); old != nil {
 		s.stopTimer(old.expiryTimer())
 	}
-	s.derived.laneBytes += r.sizeBytes()
 	s.startTimer(r.expiryTimer())
+	s.noteLaneUse(&r)
+}
+
+// setLane returns the record that it has replaced, or nil.
+func (s *State) setLane(r *laneRecord) *laneRecord {
+	old, replaced := s.lanes.Set(r)
+	if replaced {
+		s.indexLane(old, unindexed)
+	}
+	s.indexLane(r, indexed)
+	return old
+}
+
+func (s *State) deleteLane(r *laneRecord) {
+	s.lanes.Delete(r)
+	s.indexLane(r, unindexed)
+	s.stopTimer(r.expiryTimer())
+}
+
+func (s *State) indexLane(r *laneRecord, change int64) {
+	s.derived.laneBytes += change * r.sizeBytes()
+	s.derived.laneMemoryBytes += change * r.memoryBytes()
+	s.derived.laneRetentions.update(r.ref(), r.retention, change)
 }
 
 // mergeLane adds a record that a move has copied. It ignores the budget, because no outcome may be lost.
@@ -115,6 +150,7 @@ func (s *State) mergeLane(in *laneRecord) {
 	default:
 		merged.outcomes = in.outcomes.union(own.outcomes)
 	}
+	merged.isCopy = !s.followsOldRule(oldCountedLaneCopies)
 	s.storeLane(merged)
 }
 
@@ -135,9 +171,7 @@ func (forgetLanes) isLeaderOnly() bool { return true }
 func (cmd forgetLanes) apply(s *State) *leasepb.Result {
 	for _, ref := range cmd.GetLanes() {
 		if r := s.laneRecord(laneID(ref.Lane)); r != nil && r.index == ref.Index {
-			s.lanes.Delete(r)
-			s.derived.laneBytes -= r.sizeBytes()
-			s.stopTimer(r.expiryTimer())
+			s.deleteLane(r)
 		}
 	}
 	return &leasepb.Result{}
@@ -147,7 +181,11 @@ func (r *laneRecord) code(c *snapshotCodec) {
 	c.codeBytes(r.id[:])
 	codeNumber(c, &r.sequence)
 	c.codeBytes(r.bodyHash[:])
-	c.codeFlags(&r.isAmbiguous)
+	hasRetention := r.retention != retention{}
+	c.codeFlags(&r.isAmbiguous, &r.isCopy, &hasRetention) // The last two are set from format 7 on.
+	if hasRetention {
+		r.retention.code(c)
+	}
 	codeNumber(c, &r.index)
 	codeList(c, (*[]laneOutcome)(&r.outcomes), (*laneOutcome).codeFields)
 	c.endRecord()
@@ -171,6 +209,7 @@ func (c *stateChecker) checkLane(r *laneRecord) {
 	require := c.subject("lane with index", r.index)
 	require(!s.followsOldRule(oldNoBatches), "the format has no lanes")
 	require(r.sequence > 0 && r.index > 0 && r.index <= s.counter, "its sequence number or index is out of range")
+	require(s.isValidRetention(r.retention), "its retention is malformed")
 	require(!r.isAmbiguous || len(r.outcomes) == 0, "it is ambiguous, and has outcomes")
 	for i := range r.outcomes {
 		o := &r.outcomes[i]

@@ -2,9 +2,9 @@ package lease
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 
 	"lockd/lease/leasepb"
@@ -19,6 +19,8 @@ import (
 // 	Purge    frozen       → absent
 // 	Thaw     frozen       → active
 // 	Discard  staged       → absent
+//
+// Many keys and lanes are copied before the Freeze (move_copy.go).
 //
 // Each part of the hash space remembers the last move that ended there, and refuses all
 // steps of that move and of earlier ones. Only a repeat of the step that ended the move
@@ -113,11 +115,24 @@ func (h endedMoves) withEndedMove(m rangeMove, step finalStep) endedMoves {
 // stagedRange has the imported chunks of a move. The record is never changed in place.
 type stagedRange struct {
 	rangeMove
+	stream        copiedStream   // precedes the chunks
 	chunkCount    uint64         // number of chunks received
 	chunks        [][]byte       // until the last one is received
 	checksum      uint64         // of all chunks, set with the last one
 	exportedRange *ExportedRange // built from all chunks; nil if they are not valid
 	isComplete    bool           // the last chunk was received
+}
+
+func (g *stagedRange) awaitsRecords() bool { return g.stream.id != 0 && !g.stream.isComplete }
+
+func (g *stagedRange) isWellFormed() bool {
+	switch {
+	case g.chunkCount == 0 && (g.stream.id == 0 || g.isComplete), g.chunkCount > 0 && g.awaitsRecords():
+		return false
+	case g.isComplete:
+		return len(g.chunks) == 0
+	}
+	return g.exportedRange == nil && uint64(len(g.chunks)) == g.chunkCount
 }
 
 // FrozenRange returns the range that a move has frozen, or nil.
@@ -172,6 +187,10 @@ func (s *State) checkMoves() error {
 			return fmt.Errorf("record %d of ended moves is malformed", i)
 		}
 	}
+	abandoned := s.abandonedRanges
+	if !slices.Equal(normalizeRanges(slices.Clone(abandoned)), abandoned) || abandoned.overlapsWith(s.activeRanges) {
+		return errors.New("the abandoned ranges are not sorted, or are active")
+	}
 	open := func(m rangeMove, first bool) error {
 		switch {
 		case !first && m.number <= before || m.number == 0:
@@ -202,7 +221,7 @@ func (s *State) checkMoves() error {
 		if err := open(g.rangeMove, i == 0); err != nil {
 			return err
 		}
-		if !s.isInitialized || g.chunkCount == 0 || g.exportedRange != nil && !g.isComplete || g.isComplete != (len(g.chunks) == 0) || !g.isComplete && uint64(len(g.chunks)) != g.chunkCount {
+		if !s.isInitialized || !g.isWellFormed() {
 			return fmt.Errorf("the staged range of move %d is malformed", g.number)
 		}
 		if g.exportedRange != nil {
@@ -219,6 +238,9 @@ type MoveBatch struct {
 	Ranges         []*leasepb.HashRange
 	NamespaceCount int
 	RecordCount    int // locks, leases and idempotency keys
+	// CopiesAhead is set if there are too many keys or lanes to copy while the ranges are frozen (R37). RecordCount
+	// then leaves out the keys.
+	CopiesAhead bool
 }
 
 // NextMoveBatch returns the first part of some ranges that has at most so many locks and
@@ -226,7 +248,7 @@ type MoveBatch struct {
 // records belong to that. A move should be small, because the group's other work waits
 // while it exports, decodes or merges a range.
 func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
-	part, _ := s.rangesWithKeyLimit(of, most)
+	part := s.rangesWithKeyLimit(of, most)
 	p := MoveBatch{Ranges: part}
 	last := uint64(0)
 	for n := range s.namespacesByHash(newHashRanges(part)) {
@@ -239,22 +261,36 @@ func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
 		p.RecordCount += size
 		p.NamespaceCount++
 	}
-	_, keys := s.rangesWithKeyLimit(p.Ranges, math.MaxInt)
-	p.RecordCount += keys
+	isTooMany := func(n int) bool { return n > s.recordBudget && !s.followsOldRule(oldRecordTimers) }
+	keys := 0
+	for range s.keyRecords.packedIn(newHashRanges(p.Ranges)) {
+		if keys++; isTooMany(keys) {
+			break
+		}
+	}
+	if p.CopiesAhead = isTooMany(keys) || isTooMany(s.lanes.Len()); !p.CopiesAhead {
+		p.RecordCount += keys
+	}
 	return p
 }
 
-// rangesWithKeyLimit returns the first part of some ranges that has at most so many
-// idempotency keys, and their number. It has at least one hash.
-func (s *State) rangesWithKeyLimit(of []*leasepb.HashRange, most int) (part []*leasepb.HashRange, n int) {
-	last := uint64(0)
-	for k := range s.keyRecords.packedIn(newHashRanges(of)) {
-		if n >= most && k.homeHash != last {
-			return rangesUpTo(of, k.homeHash-1), n
-		}
-		n, last = n+1, k.homeHash
+// rangesWithKeyLimit returns the first part of some ranges, up to the hash at which they reach so many idempotency
+// keys. It has at least one hash.
+func (s *State) rangesWithKeyLimit(of []*leasepb.HashRange, most int) []*leasepb.HashRange {
+	if s.keyRecords.Len() <= most {
+		return of
 	}
-	return of, n
+	in, n := newHashRanges(of), 0
+	for k := range s.keyRecords.packedIn(in) {
+		if n++; n < most {
+			continue
+		}
+		for next := range s.keyRecords.packedIn(in.withoutRanges(hashRanges{{Last: k.homeHash}})) {
+			return rangesUpTo(of, next.homeHash-1)
+		}
+		break
+	}
+	return of
 }
 
 // rangesUpTo returns the part of some ranges up to and including a hash.

@@ -21,10 +21,11 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	s.invalidateAllTickets() // the home groups may have unlisted namespaces without a removal in this group
 	s.activeRanges = s.activeRanges.withRanges(in.activeRanges)
 	for timer := range in.Timers {
-		if timer.ID.Kind != TimerLane { // mergeLane starts these
+		if timer.ID.Kind != TimerLane && timer.ID.Kind != TimerIdempotencyKey { // these start below
 			s.startTimer(timer)
 		}
 	}
+	s.adoptKeys(in)
 	for r := range in.lanes.Scan {
 		s.mergeLane(r)
 	}
@@ -34,7 +35,6 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	u.mergeLeases()
 	addItems(s.transactions, in.transactions)
 	addItems(s.endedLeases, in.endedLeases)
-	s.keyRecords.addAll(in.keyRecords)
 	u.resolveCommitted()
 	u.resolveReunitedLeases()
 	u.dropEndedLeases()

@@ -18,7 +18,7 @@ import (
 
 // freezeRanges moves all records in the ranges of a move into an exported range. Its cost
 // depends on the size of the ranges, not on that of the group.
-func (s *State) freezeRanges(m rangeMove) {
+func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	s.scratch.hasNoBudget = true
 	s.endWorkAcrossSplit(m)
 	s.endEntry()
@@ -32,7 +32,15 @@ func (s *State) freezeRanges(m rangeMove) {
 	c.moveHomeLeases()
 	c.createRemoteLeases()
 	c.moveHomeRecords()
-	c.movingState.lanes, c.movingState.derived.laneBytes = s.lanes.Copy(), s.derived.laneBytes // R31
+	if copiesAhead {
+		s.keyRecords.movePendingTo(c.movingState.keyRecords, m.ranges)
+	} else {
+		c.moveKeysAndLanes()
+	}
+	if st := s.streamOf(m.number); st != nil {
+		st.isFrozen = true
+	}
+	c.movingState.clock = s.clock
 	c.movingState.counter, c.movingState.lastArrivalNumber = s.counter, s.lastArrivalNumber
 	c.movingState.derived.recordBytes = c.movingState.computeRecordBytes()
 	s.derived.recordBytes -= c.movingState.derived.recordBytes
@@ -242,7 +250,7 @@ func (c *moveSplit) createRemoteLeases() {
 	}
 }
 
-// moveHomeRecords moves transactions, ended leases and idempotency keys with their home.
+// moveHomeRecords moves transactions and ended leases with their home.
 func (c *moveSplit) moveHomeRecords() {
 	from, to := c.stayingState, c.movingState
 	for _, t := range from.transactionsIn(c.ranges) {
@@ -257,6 +265,14 @@ func (c *moveSplit) moveHomeRecords() {
 	for _, e := range from.endedLeasesIn(c.ranges) {
 		from.endedLeases.Delete(e)
 		to.endedLeases.Set(e)
+	}
+}
+
+// moveKeysAndLanes moves the keys with their home, and copies all lanes (R31).
+func (c *moveSplit) moveKeysAndLanes() {
+	from, to := c.stayingState, c.movingState
+	for r := range from.lanes.Scan {
+		to.setLane(r)
 	}
 	from.keyRecords.moveTo(to.keyRecords, c.ranges)
 	for k := range to.keyRecords.Summaries {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -45,7 +46,14 @@ func (cmd moveStep) apply(s *State) *leasepb.Result { return cmd.step(s, newRang
 
 // applyFreeze takes the records of the ranges out of the live state. No command can find
 // and change them before Thaw or Activate (R7).
-func (s *State) applyFreeze(m rangeMove) *leasepb.Result {
+func (s *State) applyFreeze(m rangeMove) *leasepb.Result { return s.freezeOnce(m, false) }
+
+// applyFreezeAfterCopy is applyFreeze for a move that copies ahead.
+func (s *State) applyFreezeAfterCopy(m rangeMove) *leasepb.Result {
+	return s.freezeOnce(m, !s.followsOldRule(oldRecordTimers))
+}
+
+func (s *State) freezeOnce(m rangeMove, copiesAhead bool) *leasepb.Result {
 	switch answer := s.refuseStep(m, 0); {
 	case answer != nil:
 		return answer
@@ -53,7 +61,7 @@ func (s *State) applyFreeze(m rangeMove) *leasepb.Result {
 	case !s.activeRanges.containsRanges(m.ranges):
 		return refuseMoveStep("the group does not own all of the ranges")
 	default:
-		s.freezeRanges(m)
+		s.freezeRanges(m, copiesAhead)
 	}
 	return &leasepb.Result{}
 }
@@ -63,12 +71,24 @@ func (s *State) applyThaw(m rangeMove) *leasepb.Result {
 	if answer := s.refuseStep(m, stepThaw); answer != nil {
 		return answer
 	}
+	s.endStream(m.number)
 	if p := s.FrozenRange(m.number); p != nil {
 		s.removeFrozenRange(m.number)
-		s.mergeExportedRange(p)
+		s.mergeExportedRange(s.withoutOwnLanes(p))
 	}
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepThaw)
 	return &leasepb.Result{}
+}
+
+// withoutOwnLanes returns what a Thaw merges. The group has kept its lanes, and restarting them all would double
+// their table.
+func (s *State) withoutOwnLanes(p *ExportedRange) *ExportedRange {
+	if s.followsOldRule(oldCountedLaneCopies) {
+		return p
+	}
+	rest := &State{replicatedState: p.state.replicatedState, derived: p.state.derived}
+	rest.lanes = newOrderedTree(lessLaneRecord)
+	return &ExportedRange{moveNumber: p.moveNumber, state: rest}
 }
 
 func (s *State) applyPurge(m rangeMove) *leasepb.Result {
@@ -78,6 +98,8 @@ func (s *State) applyPurge(m rangeMove) *leasepb.Result {
 	if s.FrozenRange(m.number) == nil {
 		return refuseMoveStep("the ranges are not frozen by the move")
 	}
+	s.endStream(m.number)
+	s.abandonKeys(m.ranges)
 	s.removeFrozenRange(m.number)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepPurge)
 	return &leasepb.Result{}
@@ -113,6 +135,8 @@ func (cmd importChunk) apply(s *State) *leasepb.Result {
 	switch {
 	case s.activeRanges.overlapsWith(m.ranges) || s.FrozenRange(m.number) != nil:
 		return refuseMoveStep("the group owns some of the ranges already")
+	case g.awaitsRecords():
+		return refuseWith(leasepb.Code_MOVE_GAP, "some of the keys and lanes are missing")
 	case g.isComplete && g.exportedRange == nil:
 		return refuseWith(leasepb.Code_INVALID, "the imported chunks are not an exported range of this move")
 	case cmd.ChunkIndex < g.chunkCount && cmd.ChunkCount != 0 && (!g.isComplete || g.chunkCount != cmd.ChunkCount || g.checksum != cmd.Checksum):
@@ -172,6 +196,7 @@ func (s *State) applyActivate(m rangeMove, chunks, checksum uint64) *leasepb.Res
 		return refuseWith(leasepb.Code_INVALID, "the staged range does not have the chunks that were committed")
 	}
 	s.removeStagedRange(m.number)
+	s.deleteAbandonedKeys(m.ranges, math.MaxInt) // only if the range returns within moments, and with few keys
 	s.mergeExportedRange(g.exportedRange)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepActivate)
 	return &leasepb.Result{}
@@ -180,6 +205,9 @@ func (s *State) applyActivate(m rangeMove, chunks, checksum uint64) *leasepb.Res
 func (s *State) applyDiscard(m rangeMove) *leasepb.Result {
 	if answer := s.refuseStep(m, stepDiscard); answer != nil {
 		return answer
+	}
+	if s.stagedRange(m.number) != nil {
+		s.abandonKeys(m.ranges)
 	}
 	s.removeStagedRange(m.number)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepDiscard)

@@ -135,6 +135,10 @@ const (
 
 // The rules that ended with format 6.
 const (
+	// oldRecordTimers: keys and lanes have no common clock, and a move copies them only while its ranges are frozen.
+	oldRecordTimers oldRule = 6
+	// oldCountedLaneCopies: the lanes that a move copies count towards the budget, and a thaw restarts all lanes.
+	oldCountedLaneCopies oldRule = 6
 	// oldNoReserve: a full group refuses its small namespaces too.
 	oldNoReserve oldRule = 6
 )

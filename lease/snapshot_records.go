@@ -34,6 +34,8 @@ const (
 	recordLostLock            // since format 3
 	recordTickets             // since format 6
 	recordLane                // since format 6
+	recordRetentionClock      // since format 7
+	recordCopiedStream        // since format 7
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -57,6 +59,11 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	}
 	if c.hasRecord(recordTickets, s.tickets.least != 0 || s.tickets.bySlot != nil) {
 		codeSlots(c, &s.tickets.least, &s.tickets.bySlot, ticketSlots)
+	}
+	if c.hasRecord(recordRetentionClock, s.clock != recordClock{} || len(s.abandonedRanges) > 0) {
+		s.clock.code(c)
+		codeList(c, (*[]HashRange)(&s.abandonedRanges), (*HashRange).code)
+		c.endRecord()
 	}
 	codeSlice(c, recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)
 	codeTree(c, recordLease, s.leases, (*lease).code)
@@ -403,7 +410,11 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeFlags(&f.pending, &k.cancelled, &f.unfinished, &isNumbered, &f.undone, &k.isRepeated, &hasLastToken, &isStep)
 	if !c.followsOldRule(oldKeyFields) {
 		hasCheckpoint, supersedes := k.remainingMillis > 0, k.startNumber != 0
-		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes)
+		hasRetention := k.retention != retention{} // from format 7 on
+		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes, &hasRetention)
+		if hasRetention {
+			k.retention.code(c)
+		}
 		if supersedes {
 			k.codeSuperseding(c)
 		}
@@ -495,6 +506,17 @@ func (p *ExportedRange) codeRecords(c *snapshotCodec) {
 	}
 }
 
+func codeChunks(c *snapshotCodec, chunks *[][]byte) {
+	codeSlice(c, recordChunk, chunks, func(chunk *[]byte, c *snapshotCodec) {
+		if c.isReading {
+			*chunk, c.fields = slices.Clone(c.fields), nil
+		} else {
+			c.codeBytes(*chunk)
+		}
+		c.endRecord()
+	})
+}
+
 func (g *stagedRange) code(c *snapshotCodec) {
 	codeNumber(c, &g.number)
 	codeNumber(c, &g.chunkCount)
@@ -503,14 +525,9 @@ func (g *stagedRange) code(c *snapshotCodec) {
 	c.codeFlags(&g.isComplete, &hasRecords)
 	codeList(c, (*[]HashRange)(&g.ranges), (*HashRange).code)
 	c.endRecord()
-	for i := 0; c.hasRecord(recordChunk, i < len(g.chunks)); i++ {
-		if c.isReading {
-			g.chunks = append(g.chunks, slices.Clone(c.fields))
-			c.fields = nil
-		} else {
-			c.codeBytes(g.chunks[i])
-		}
-		c.endRecord()
+	codeChunks(c, &g.chunks)
+	if c.hasRecord(recordCopiedStream, g.stream.id != 0) {
+		g.stream.code(c)
 	}
 	if hasRecords {
 		if c.isReading {

@@ -22,6 +22,7 @@ type State struct {
 	laneBudget   int64   // in bytes; likewise
 	outcome      Outcome // of the present or last entry
 	scratch      applyScratch
+	stream       *recordStream // of the move that this replica copies ahead, or nil
 }
 
 // replicatedState is the part of a State that a snapshot contains.
@@ -36,6 +37,9 @@ type replicatedState struct {
 	endedMoves   endedMoves
 	frozenRanges []*ExportedRange
 	stagedRanges []*stagedRange
+	// abandonedRanges have keys that a move has left behind, and that are yet to be deleted.
+	abandonedRanges hashRanges
+	clock           recordClock
 	// counter is the last number given to an event, a token or an idempotency key (R16).
 	// It never goes back.
 	counter     uint64
@@ -138,7 +142,8 @@ type Outcome struct {
 	Result *leasepb.Result
 	// Events are in order of Index.
 	Events []Event
-	// Timers must be started and stopped by the leader, in this order.
+	// Timers must be started and stopped by the leader, in this order. From format 7 on, it need not start those of
+	// keys and lanes, because AgeRecords ends them (R37).
 	Timers []TimerChange
 	// AttemptResults are the results of attempts that waited before this entry.
 	AttemptResults []AttemptResult
@@ -296,7 +301,7 @@ type Stats struct {
 	// Lanes have a record here. LaneBytes is the memory of these records, which Bytes does not include.
 	Lanes     int
 	LaneBytes int64
-	// OpenMoves are frozen or staged. The other totals do not include their records.
+	// OpenMoves are frozen or staged. The other totals include only their copied keys and lanes.
 	OpenMoves int
 	// FirstQueuedAtUnixMs is the time at which the oldest waiting request was queued, and 0 if
 	// there is none.
@@ -322,7 +327,7 @@ func (s *State) Stats() Stats {
 		KeyBytes:        s.keyBytesApart(),
 
 		Transactions: s.transactions.Len(), EndedLeases: s.endedLeases.Len(), Intents: s.derived.intents.Len(),
-		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneBytes,
+		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneMemoryBytes,
 		OpenMoves: len(s.frozenRanges) + len(s.stagedRanges), FirstQueuedAtUnixMs: firstQueuedAt,
 	}
 }

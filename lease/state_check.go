@@ -30,6 +30,11 @@ func (s *State) checkDerivedState() error {
 	requireSameItems(&c, "namespaces of remote leases", is.remoteLeaseNamespaces, want.remoteLeaseNamespaces)
 	requireSameItems(&c, "unfinished work", is.unfinishedWork, want.unfinishedWork)
 	requireSameItems(&c, "dependencies on held locks", is.holdDependencies, want.holdDependencies)
+	requireSameItems(&c, "new lanes", is.laneRetentions.unstarted, want.laneRetentions.unstarted)
+	requireSameItems(&c, "expiring lanes", is.laneRetentions.running, want.laneRetentions.running)
+	keys := s.keyRecords
+	c.require(keys.pending.Len()+keys.retentions.unstarted.Len()+keys.retentions.running.Len() == keys.Len(),
+		"the indexes of the keys do not match their table")
 	c.require(is.totals == want.totals, "the totals are %+v, not %+v", is.totals, want.totals)
 	c.require(maps.Equal(is.leasesByMaker, want.leasesByMaker), "the leases of each maker are miscounted")
 	return errors.Join(c.problems...)
@@ -325,7 +330,9 @@ func (c *stateChecker) checkNotGrantable(r *queuedRequest) {
 
 func (c *stateChecker) checkKeyRecord(k *keyRecord) {
 	ok := c.subject("idempotency key", k.hash)
-	ok(c.state.OwnsHash(k.homeHash), "does not belong to this group")
+	ok(c.state.OwnsHash(k.homeHash) || !k.isPending() && c.state.mayStoreKeyOfOthers(k.homeHash),
+		"does not belong to this group")
+	ok(k.isPending() || c.state.isValidRetention(k.retention), "has a malformed retention")
 	ok(k.replayRule >= replayWhileHeld && k.replayRule <= replayAlways, "has an unknown replay rule")
 	if k.isPending() {
 		c.pendingKeyCount--

@@ -23,6 +23,7 @@ type derivedState struct {
 	// These find the leases that use a namespace other than their home (lease_index.go).
 	guestEntries           *btree.BTreeG[*lockEntry]
 	remoteNamespacesByName *btree.BTreeG[namespaceLease]
+	laneRetentions         retentionIndex
 	totals
 }
 
@@ -32,7 +33,8 @@ type totals struct {
 	remoteLeaseCount int
 	lostLockCount    int   // in the records of all leases
 	recordBytes      int64 // size of most records, in bytes (state_size.go)
-	laneBytes        int64 // size of the records of lanes
+	laneBytes        int64 // what the records of lanes take of their budget
+	laneMemoryBytes  int64 // with the copies of moves
 }
 
 func newDerivedState() derivedState {
@@ -50,6 +52,7 @@ func newDerivedState() derivedState {
 
 		guestEntries:           newGuestIndex(),
 		remoteNamespacesByName: newOrderedTree(lessNamespaceLease),
+		laneRetentions:         newRetentionIndex(),
 	}
 }
 
@@ -69,7 +72,7 @@ func (s *State) deriveIndexes() {
 		s.indexHoldDependencies(r, indexed)
 	}
 	for r := range s.lanes.Scan {
-		s.derived.laneBytes += r.sizeBytes()
+		s.indexLane(r, indexed)
 	}
 	s.derived.recordBytes = s.computeRecordBytes()
 }

@@ -147,7 +147,7 @@ func TestR31RecordExpiresAfterItsLastUse(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t)
+			r := newRigWithRecordTimers(t)
 			r.doBatch(1, acquireOperation(1, "x"))
 			r.pass(lease.KeyRetention - time.Millisecond)
 			r.requireLanes(1)
@@ -164,7 +164,7 @@ func TestR31RecordExpiresAfterItsLastUse(t *testing.T) {
 }
 
 func TestR31RefusedExpiryIsProposedAgain(t *testing.T) {
-	r := newRig(t)
+	r := newRigWithRecordTimers(t)
 	r.doBatch(1, acquireOperation(1, "x"))
 	r.now += lease.KeyRetention
 	r.turn(0)

@@ -3,6 +3,7 @@ package datagroup
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -138,7 +139,8 @@ func TestR13RetryBeforeTheCancelKeepsTheGrant(t *testing.T) {
 		r.pass(0)
 		again := r.propose(retry)
 		r.now += minGracePeriod
-		if proposed := r.turn(0); len(proposed) != 1 || proposed[0].GetCancel() == nil {
+		proposed := slices.DeleteFunc(r.turn(0), func(c *leasepb.Command) bool { return c.GetAgeRecords() != nil })
+		if len(proposed) != 1 || proposed[0].GetCancel() == nil {
 			t.Fatalf("proposed %v, want a Cancel", proposed)
 		}
 		r.commit()

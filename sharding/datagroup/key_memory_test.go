@@ -35,7 +35,9 @@ func bytesPerKeyedCycle(tb testing.TB, cycles int) (onHeap, counted float64) {
 		}
 		now += time.Microsecond
 		for _, change := range outcome.Timers {
-			timers.applyChange(now, change)
+			if !isOnRecordClock(state, change) {
+				timers.applyChange(now, change)
+			}
 		}
 	}
 	claim := &leasepb.ClaimInitialRanges{Ranges: []*leasepb.HashRange{{Last: math.MaxUint64}}}
@@ -52,6 +54,11 @@ func bytesPerKeyedCycle(tb testing.TB, cycles int) (onHeap, counted float64) {
 		apply("release "+lock, &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{
 			Lease: id[:], Locks: []*leasepb.ReleaseRef{{Namespace: "jobs", Lock: lock}},
 		}}})
+		if n%500 == 0 {
+			age, _ := state.NextAgeRecords()
+			age.ClockNs = int64(now)
+			apply("", &leasepb.Command{Term: 1, Op: &leasepb.Command_AgeRecords{AgeRecords: age}})
+		}
 	}
 	onHeap = liveHeapBytes() - before
 	runtime.KeepAlive(timers)

@@ -22,6 +22,7 @@ type shardLeader struct {
 	now           time.Duration // of the latest event
 	timers        *leaderTimers
 	inherited     inheritedTimers
+	recordClock   recordClock
 	waiting       waitingRequests
 	claimRangesAt time.Duration // when ClaimInitialRanges may be proposed again
 	proceedAt     time.Duration // when ContinueUnfinished may be proposed again after a refusal
@@ -47,13 +48,14 @@ type shardLeader struct {
 func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l := &shardLeader{
 		shard: s, term: term, now: now,
-		timers:      newTimers(now, s.State.RequestTimers),
+		timers:      newTimers(now, withoutRecordTimers(s.State, s.State.RequestTimers)),
 		coordinator: newCoordinator(), participant: newParticipant(), blockingQueries: blockingQueries{waitingByLock: make(map[lockName]*list.List)},
 	}
 	l.lockChanges.all = s.requests.Now()
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
 	l.waiting = newWaitingRequests(l)
 	l.trimmer.leader = l
+	l.recordClock.start(now, s.State)
 	l.inherited.start(l)
 	l.waiting.adoptWaitingAttempts(now)
 	return l
@@ -83,7 +85,9 @@ func (l *shardLeader) failAllRequests() {
 func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Command, o *lease.Outcome) any {
 	// Timers first: a result contains the time until its lease expires.
 	for i := range o.Timers {
-		l.timers.applyChange(now, o.Timers[i])
+		if !isOnRecordClock(l.shard.State, o.Timers[i]) {
+			l.timers.applyChange(now, o.Timers[i])
+		}
 	}
 	if o.ActiveRangesChanged {
 		l.checkpoints.distrustMovedTimers(o.Timers, cmd.GetThaw() != nil)

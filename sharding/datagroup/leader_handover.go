@@ -32,6 +32,7 @@ func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 	c.handOverScan = newTimerScan()
 	c.scanForHandOver()
 	l.coordinator.checkpointAllRounds()
+	l.recordClock.logForHandOver(now, l.shard.State)
 	c.queueKeys()
 	if c.areCheckpointsApplied() {
 		return queryReply{message: &shardpb.SystemApplied{}}
@@ -46,7 +47,7 @@ func (c *leaderCheckpoints) checkpointAll(now time.Duration) queryReply {
 func (c *leaderCheckpoints) queueKeys() {
 	l := c.leader
 	c.dueKeys = nil
-	if l.shard.State.Format() < lease.KeyCheckpointFormat {
+	if l.shard.State.Format() < lease.KeyCheckpointFormat || hasRecordClock(l.shard.State) {
 		return
 	}
 	l.timers.promoteKeys(l.now+lease.KeyRetention-maxRepeatedTime, maxKeyCheckpoints)
@@ -95,6 +96,9 @@ func (c *leaderCheckpoints) continueHandOver() {
 
 func (c *leaderCheckpoints) areCheckpointsApplied() bool {
 	l := c.leader
+	if l.recordClock.isAwaited {
+		return false
+	}
 	nextPromiseAt := l.timers.promiseTimers.firstCheckAt()
 	isPromiseDue := l.mayCheckpointPromises() && nextPromiseAt != 0 && nextPromiseAt <= l.now
 	queued := l.timers.leaseTimers.queuedCheckpoints() + l.timers.lockDelayTimers.queuedCheckpoints() + len(c.dueKeys)

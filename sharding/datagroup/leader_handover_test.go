@@ -64,6 +64,7 @@ func TestR25TimersCountDownOverHandOvers(t *testing.T) {
 			cmd := r.acquire(1, "x", time.Hour, 0)
 			cmd.Key = &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
 			r.do(cmd)
+			r.sleep(agingInterval) // until its retention starts
 			return func() bool { return r.s.State.Stats().IdempotencyKeys > 0 }
 		},
 		"a wait": func(r *rig) func() bool {

@@ -35,6 +35,10 @@ func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) queryReply {
 	if l.isUninitialized() {
 		return queryReply{err: routing.ErrUninitializedGroup}
 	}
+	if state := l.shard.State; len(q.RecordsOf) > 0 {
+		records := state.RecordsToCopy(&leasepb.Move{Number: q.Move, Ranges: q.RecordsOf}, l.term, q.ChunkIndex)
+		return queryReply{message: &shardpb.ExportedChunk{Records: records, Format: state.Format()}}
+	}
 	if l.exportedRange.moveNumber != q.Move {
 		l.exportedRange = exportedRange{}
 		frozen := l.shard.State.FrozenRange(q.Move)
@@ -60,7 +64,10 @@ func (l *shardLeader) exportChunk(q *shardpb.ExportedChunkQuery) queryReply {
 // the ranges, as large as one move may take.
 func (s *Shard) countInRanges(q *shardpb.CountQuery) *shardpb.Count {
 	p := s.State.NextMoveBatch(q.Ranges, cmp.Or(int(q.MaxRecords), math.MaxInt))
-	return &shardpb.Count{Namespaces: uint64(p.NamespaceCount), Ranges: p.Ranges, Records: uint64(p.RecordCount)}
+	return &shardpb.Count{
+		Namespaces: uint64(p.NamespaceCount), Ranges: p.Ranges, Records: uint64(p.RecordCount),
+		CopiesAhead: p.CopiesAhead,
+	}
 }
 
 // followMove updates the leader after a step of a move. Requests that waited for a range

@@ -59,6 +59,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.endLockDelays()
 	l.forgetKeys()
 	l.forgetLanes()
+	agingAt := l.ageRecords(resumed)
 	l.checkpoints.proposeCheckpoints()
 	l.checkpointPromises()
 	l.participant.resolveDueIntents()
@@ -70,7 +71,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.participant.idleLeases.proposeRemoval(l)
 	l.trimmer.sendNextPage()
 	proposals, l.proposals = l.proposals, nil
-	return proposals, l.nextWakeup()
+	return proposals, consensus.EarlierTime(agingAt, l.nextWakeup())
 }
 
 // proposeCommand proposes a command of the leader itself. done is called when it was applied,

@@ -757,7 +757,7 @@ func TestR8KeysAreForgottenInTime(t *testing.T) {
 	cmd := r.acquire(1, "l", time.Hour, 0)
 	cmd.Key = &leasepb.IdempotencyKey{Hash: []byte("0123456789abcdef"), BodyHash: make([]byte, 16)}
 	first := r.do(cmd)
-	r.pass(lease.KeyRetention - time.Second)
+	r.sleep(lease.KeyRetention - time.Second)
 	if again := r.do(cmd); again.code() != leasepb.Code_OK || again.result.Grants[0].Token != first.result.Grants[0].Token {
 		t.Fatalf("a retry got %+v", again)
 	}

@@ -291,6 +291,7 @@ func (s *StateMachine) openMove(index uint64, m *shardpb.Move) *shardpb.SystemAp
 	}
 	s.State.Moves = append(slices.Clone(s.State.Moves), &shardpb.Move{
 		Number: index, From: m.From, To: m.To, Ranges: m.Ranges, Change: m.Change, Namespaces: m.Namespaces,
+		CopiesAhead: m.CopiesAhead,
 	})
 	return &shardpb.SystemApplied{}
 }

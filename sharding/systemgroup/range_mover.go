@@ -19,6 +19,9 @@ import (
 //	Purge      A            A deletes them
 //	EndMove    system log   closed
 //
+// If A has many keys or lanes, CopyRecords entries bring them to B before the Freeze, and the last changes after it
+// (R37).
+//
 // If there is no progress before the commit, EndMove cancels the move, A thaws the
 // ranges, and B discards its copy.
 
@@ -52,6 +55,16 @@ type moveProgress struct {
 	fetchedChunk *shardpb.ExportedChunk // that chunk, if it is fetched
 	allStaged    bool                   // all chunks are in the target's staging area
 	targetActive bool                   // the target group has activated the ranges
+	stream       streamProgress
+}
+
+// streamProgress is the progress of the keys and lanes that a move copies ahead.
+type streamProgress struct {
+	nextIndex              uint64
+	fetched                *shardpb.ExportedChunk
+	isCaughtUp, isComplete bool
+	// isLost is set if another leader of the source group, or another controller, has begun the stream.
+	isLost bool
 }
 
 // advanceMove starts the next step of a move.
@@ -93,13 +106,18 @@ func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
 		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
 		return
 	}
+	if v.lastStepAt == 0 {
+		v.lastStepAt = max(r.now, 1)
+	}
 	from, to := consensus.GroupID(m.From), consensus.GroupID(m.To)
 	switch {
+	case v.stream.isLost:
+		r.proposeEndMove(&shardpb.EndMove{Number: m.Number, State: shardpb.MoveState_MOVE_CANCELLED})
+	case m.CopiesAhead && !v.stream.isComplete && (!v.stream.isCaughtUp || v.sourceFrozen):
+		r.copyRecords(m)
 	case !v.sourceFrozen:
-		if v.lastStepAt == 0 {
-			v.lastStepAt = max(r.now, 1)
-		}
-		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: &leasepb.Freeze{Move: which}}},
+		freeze := &leasepb.Freeze{Move: which, CopiesAhead: m.CopiesAhead}
+		r.applyMoveStep(from, &leasepb.Command{Op: &leasepb.Command_Freeze{Freeze: freeze}},
 			func() { v.sourceFrozen = true })
 	case v.allStaged:
 		r.proposeEndMove(&shardpb.EndMove{
@@ -118,6 +136,24 @@ func (r *rangeMover) transferRanges(m *shardpb.Move, which *leasepb.Move) {
 	default:
 		r.importChunk(to, which)
 	}
+}
+
+// copyRecords fetches the next chunk of keys and lanes, or passes it on.
+func (r *rangeMover) copyRecords(m *shardpb.Move) {
+	st := &r.progress.stream
+	if st.fetched == nil {
+		query := &shardpb.ExportedChunkQuery{Move: m.Number, ChunkIndex: st.nextIndex, RecordsOf: m.Ranges}
+		message := &routing.Message{Query: query}
+		askOrRetry(&r.worker, consensus.GroupID(m.From), message, r.remainingStepTime(), func(p *shardpb.ExportedChunk) {
+			st.fetched, st.isLost, r.progress.lastStepAt = p, p.Records == nil, r.now
+		})
+		return
+	}
+	records := st.fetched.Records
+	cmd := &leasepb.Command{Format: st.fetched.Format, Op: &leasepb.Command_CopyRecords{CopyRecords: records}}
+	r.applyMoveStep(consensus.GroupID(m.To), cmd, func() {
+		*st = streamProgress{nextIndex: st.nextIndex + 1, isCaughtUp: records.IsCaughtUp, isComplete: records.IsLast}
+	})
 }
 
 func (r *rangeMover) importChunk(to consensus.GroupID, which *leasepb.Move) {
@@ -149,7 +185,7 @@ func (r *rangeMover) applyMoveStep(group consensus.GroupID, cmd *leasepb.Command
 	}
 	cmd.AtUnixMs = r.system.requests.WallClock().UnixMilli()
 	within := max(r.stepTimeout(), r.progress.stepTimeout)
-	if cmd.GetFreeze() != nil || cmd.GetImport() != nil {
+	if cmd.GetFreeze() != nil || cmd.GetImport() != nil || cmd.GetCopyRecords() != nil {
 		within = r.remainingStepTime()
 	}
 	askOrRetry(&r.worker, group, &routing.Message{Command: cmd}, within, func(*leasepb.Result) {

@@ -148,6 +148,7 @@ func (r *rangeMover) open(c *shardpb.Change, s ring.Move) {
 			delete(r.rangePlan.silentGroups, s.To)
 			r.records = n.Records
 			m := &shardpb.Move{Change: c.Id, From: r.from, To: r.to, Ranges: n.Ranges, Namespaces: n.Namespaces}
+			m.CopiesAhead = n.CopiesAhead
 			r.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_OpenMove{OpenMove: &shardpb.OpenMove{Move: m}}})
 		})
 	})

@@ -194,6 +194,7 @@ func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave 
 			r, err := result()
 			o := toRequestOutcome(r, err)
 			n.traceEvent("answer", uint64(e.Group()), 0, func() string { return fmt.Sprintf("%s %s %v", by, o.kind, err) })
+			c.sim.checkKeyRefusal(cmd, err)
 			c.sim.checkAnswer(n, cmd, by, &o)
 			if !left {
 				c.sim.checkAnswerTime(n, by, began, wait)
@@ -266,6 +267,8 @@ func toRequestOutcome(r *leasepb.Result, err error) requestOutcome {
 	case errors.As(err, &superseded):
 		o.kind = history.OutcomeSuperseded
 		o.successor = history.Successor{Lease: superseded.Lease.String(), Owner: superseded.Owner}
+	case isFullOfKeys(err):
+		o.kind = history.OutcomeNotDone
 	default:
 		code := httpapi.ProblemCode(err)
 		if o.kind = history.OutcomeOfProblem(code); o.kind == history.OutcomeUnknown && code != string(api.OutcomeUnknown) {

@@ -133,6 +133,7 @@ func newAcquireCommand(r *users.Request) *leasepb.Command {
 // sendAcquire sends an acquire, and lets the reference model follow it.
 func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	cmd := newAcquireCommand(r)
+	cmd.MaxKeyBytes = c.sim.keyBudget()
 	isTransaction := slices.ContainsFunc(r.Operations, func(op history.Operation) bool {
 		return op.Namespace != r.Operations[0].Namespace
 	})

@@ -375,8 +375,7 @@ func (s *Sim) drainClients() {
 	}
 }
 
-// awaitKeysForgotten waits until a group has removed all idempotency keys and lanes. A new leader
-// starts their timers in full.
+// awaitKeysForgotten waits until a group has removed all idempotency keys and lanes.
 func (s *Sim) awaitKeysForgotten(id consensus.GroupID) {
 	r, since := s.reference.groupRecords[id], s.now // clients create no keys any more
 	retention := lease.KeyRetention                 // that of a numbered request is longer by its wait

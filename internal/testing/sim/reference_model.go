@@ -27,6 +27,7 @@ type referenceModel struct {
 	groupRecords   map[consensus.GroupID]*groupRecord
 	leaseLifetimes map[lease.ID]*leaseLifetime
 	runningTimers  map[lease.TimerID]runningTimer
+	recordPromises map[lease.TimerID]time.Duration // until when each key and lane must be kept
 	lockHistories  map[lockName]*lockHistory
 	grantRecords   map[grantKey]*grantRecord
 	// acquiresByOwner are the acquires of the clients. newestReadings has the reading with the
@@ -89,6 +90,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		leaseLifetimes: make(map[lease.ID]*leaseLifetime), runningTimers: make(map[lease.TimerID]runningTimer), lockHistories: make(map[lockName]*lockHistory),
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
 		ignoredKeys: make(map[string]bool), batchReference: newBatchReference(),
+		recordPromises: make(map[lease.TimerID]time.Duration),
 	}
 }
 
@@ -332,6 +334,8 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	case slices.Contains(transactionSteps, name):
 		r.stepsByIndex[e.Index] = protocolStep{name: name}
 		w.sim.proposeDuplicate(r.id, bytes.Clone(e.Data), 0)
+	case cmd.GetCopyRecords() != nil:
+		w.sim.proposeDuplicate(r.id, bytes.Clone(e.Data), 0.1)
 	case move != nil:
 		if o.Result.Code == leasepb.Code_OK {
 			r.stepsByIndex[e.Index] = protocolStep{name: name, move: move.Number}
@@ -359,6 +363,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	for i := range o.Timers {
 		w.noteTimerChange(r, &o.Timers[i])
 	}
+	w.checkRecordLifetimes(r, cmd, &o)
 	for _, c := range cmd.GetCheckpointTimers().GetLeases() {
 		timer := lease.TimerID{Kind: lease.TimerLease, Lease: lease.IDFromBytes(c.Lease)}
 		w.noteCheckpoint(r, timer, time.Duration(c.RemainingMs)*time.Millisecond)

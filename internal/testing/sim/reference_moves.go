@@ -25,6 +25,7 @@ func moveOfCommand(cmd *leasepb.Command) *leasepb.Move {
 type followedMove struct {
 	move        *shardpb.Move
 	frozenState *lease.State // nil before the freeze and after the purge or the thaw
+	frozenKeys  map[lease.TimerID]bool
 	isActivated bool
 }
 
@@ -133,12 +134,13 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 }
 
 // checkRemovedGroup reports state that is left in a group when it is removed. The staged copy of a
-// cancelled move may go with its group, and so may the records of lanes, which every move has copied.
+// cancelled move may go with its group, and so may keys and lanes, which the moves have copied.
 func (w *referenceModel) checkRemovedGroup(r *groupRecord) {
 	if len(r.fullState.ActiveRanges()) > 0 {
 		w.sim.reportViolation("group %d is removed while it owns hashes", r.id)
 	}
 	st := r.fullState.Stats()
+	st.IdempotencyKeys, st.KeyBytes = 0, 0 // see checkMovedKeys
 	if st.OpenMoves, st.Lanes, st.LaneBytes = 0, 0, 0; st != (lease.Stats{}) {
 		w.sim.reportViolation("group %d is removed while it still stores %+v", r.id, st)
 	}

@@ -38,10 +38,7 @@ func (tm runningTimer) timeLeft() time.Duration { return cmp.Or(tm.remaining, tm
 
 // trackTimer records the start or the end of a timer.
 func (w *referenceModel) trackTimer(r *groupRecord, c *lease.TimerChange) {
-	id := c.ID
-	if id.Kind == lease.TimerLane {
-		id.HomeHash = uint64(r.id) // each group has a record of its own
-	}
+	id := r.ownTimerID(c.ID)
 	if !c.Stop {
 		w.runningTimers[id] = runningTimer{group: r, startedAt: w.sim.now, duration: c.Duration, remaining: c.Remaining}
 		return
@@ -65,6 +62,8 @@ func (w *referenceModel) checkTimer(id lease.TimerID, tm runningTimer) {
 		within += keepalivePostponement
 		l := w.leaseLifetime(id.Lease)
 		since = max(since, l.runsSince, l.lastKeepaliveAt)
+	case lease.TimerIdempotencyKey, lease.TimerLane:
+		within += recordSlack + turnsPerTimerEnd*s.cfg.turnDuration
 	case lease.TimerWait:
 		within += transactionSlack
 	}

@@ -60,6 +60,7 @@ var exercised = []string{
 	"lists while namespaces moved", "guarded writes", "stale reads refused", "states compared", "reads in histories", "lost grants in histories",
 	"batches", "batches without a lane", "batches for several groups", "copies of batches", "lanes abandoned",
 	"replays", "replays of ended grants", "replays that overrule a node", "replays after a move", "moved: lanes",
+	"keys without room", "moved: keys ahead of the freeze",
 	"stale copies", "stale copies after a move", "batched operations at the wrong group",
 	"batched operations without room", "parts of batches that a move has divided again", "batched grants in histories",
 	"grants with slots", "grants with resources", "slots granted beside a lock-delay",

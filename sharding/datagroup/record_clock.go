@@ -1,0 +1,144 @@
+package datagroup
+
+import (
+	"iter"
+	"math"
+	"time"
+
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+const (
+	// agingInterval is the pause between AgeRecords entries in a busy group. The start and the end of a retention can
+	// each be that late.
+	agingInterval = time.Second
+	// A group with records but without traffic also logs its clock, or a failover would repeat all of the silence. The
+	// pause is this fraction of the time to the next deadline, or of lease.KeyRetention if that is longer.
+	idleAgingDivisor = 12
+
+	never = math.MaxInt64
+)
+
+// recordClock is the leader's side of the clock by which keys and lanes expire (R37). It replaces their timers, which
+// only groups of older formats need.
+type recordClock struct {
+	isRunning bool
+	// offset is the leader's own time minus that of the clock.
+	offset time.Duration
+	// loggedAt and loggedSerial are the own time and the serial number of the last applied entry.
+	loggedAt     time.Duration
+	loggedSerial int64
+	// startAt is when the retention of newer records is due to start; 0 if there are none.
+	startAt time.Duration
+	// postponedAt is when a pause of the process first delayed the next entry, or 0.
+	postponedAt time.Duration
+	retryAt     time.Duration
+	isOpen      bool
+	isAwaited   bool // a hand-over waits for the entry
+}
+
+// hasRecordClock reports whether the keys and lanes of a state need no timers.
+func hasRecordClock(s *lease.State) bool {
+	_, hasClock := s.NextAgeRecords()
+	return hasClock
+}
+
+// ageRecords proposes an AgeRecords entry if one is due. It returns when to call it again, or 0.
+func (l *shardLeader) ageRecords(resumed time.Duration) (wake time.Duration) {
+	c, state := &l.recordClock, l.shard.State
+	if c.isOpen || !c.start(l.now, state) {
+		return 0
+	}
+	dueAt := max(c.dueAt(l.now, state), c.retryAt)
+	if dueAt == never {
+		c.isAwaited = false
+		return 0
+	}
+	if dueAt > l.now {
+		return dueAt
+	}
+	// Retries that arrived in time may still be in the sockets of a process that was paused (R-time).
+	if resumed > 0 && !c.isAwaited {
+		if c.postponedAt == 0 {
+			c.postponedAt = l.now
+		}
+		if until := min(resumed+standstillGrace, c.postponedAt+maxPostponement); until > l.now {
+			return until
+		}
+	}
+	l.proposeAging()
+	return 0
+}
+
+// start continues the clock from the log, and returns false if the group's format has none.
+func (c *recordClock) start(now time.Duration, state *lease.State) bool {
+	if c.isRunning {
+		return true
+	}
+	if logged, hasClock := state.NextAgeRecords(); hasClock {
+		c.isRunning, c.offset = true, now-time.Duration(logged.ClockNs)
+		c.loggedAt, c.loggedSerial = now, logged.LastSerial
+	}
+	return c.isRunning
+}
+
+func (c *recordClock) dueAt(now time.Duration, state *lease.State) time.Duration {
+	firstSerial, firstDeadline := state.AgingWork()
+	dueAt := time.Duration(never)
+	if firstSerial == never {
+		c.startAt = 0
+	} else {
+		if c.startAt == 0 {
+			c.startAt = now + agingInterval
+		}
+		dueAt = c.startAt
+	}
+	if firstDeadline != never {
+		left := firstDeadline + c.offset - c.loggedAt
+		if left <= 0 {
+			return now // more than the last entry could delete
+		}
+		idlePause := max(left, lease.KeyRetention) / idleAgingDivisor
+		dueAt = min(dueAt, c.loggedAt+min(max(left, agingInterval), idlePause))
+	}
+	if firstSerial <= c.loggedSerial || c.isAwaited && dueAt != never {
+		return now
+	}
+	return dueAt
+}
+
+func (l *shardLeader) proposeAging() {
+	c, proposedAt := &l.recordClock, l.now
+	age, _ := l.shard.State.NextAgeRecords()
+	age.ClockNs = int64(proposedAt - c.offset)
+	c.isOpen = true
+	op := &leasepb.Command_AgeRecords{AgeRecords: age}
+	l.proposeCommand(&leasepb.Command{Format: l.shard.State.Format(), Op: op}, func(err error) {
+		c.isOpen, c.isAwaited = false, false
+		if err != nil {
+			c.retryAt = l.now + proposalRetryPause
+			return
+		}
+		c.loggedAt, c.loggedSerial, c.startAt, c.postponedAt = proposedAt, age.LastSerial, 0, 0
+	})
+}
+
+// logForHandOver makes an entry due, if the group has records.
+func (c *recordClock) logForHandOver(now time.Duration, state *lease.State) {
+	c.isAwaited = c.start(now, state) && c.dueAt(now, state) != never
+}
+
+// withoutRecordTimers cuts off the timers of keys and lanes, which come last, if the state has a clock for them.
+func withoutRecordTimers(state *lease.State, all iter.Seq[lease.TimerChange]) iter.Seq[lease.TimerChange] {
+	return func(yield func(lease.TimerChange) bool) {
+		all(func(c lease.TimerChange) bool { return !isOnRecordClock(state, c) && yield(c) })
+	}
+}
+
+// isOnRecordClock reports whether the leader ignores a change. It never ignores a stop: the timers from before the
+// group's upgrade run to their end, so that the upgrade restarts no retention.
+func isOnRecordClock(state *lease.State, c lease.TimerChange) bool {
+	isOfRecord := c.ID.Kind == lease.TimerIdempotencyKey || c.ID.Kind == lease.TimerLane
+	return isOfRecord && !c.Stop && hasRecordClock(state)
+}
