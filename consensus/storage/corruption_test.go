@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"path/filepath"
@@ -87,9 +89,10 @@ func flip(t *testing.T, fs vfs.FS, path string, bit int64) {
 }
 
 // mustRefuse opens a damaged store. The error must be ErrCorrupt, name the file (unless
-// it is ""), and say how to replace the node.
+// it is ""), and say how to replace the node. No file may change.
 func mustRefuse(t *testing.T, when string, fs vfs.FS, file string) {
 	t.Helper()
+	before := fileChecksums(t, fs, dataDir)
 	s, err := OpenPebble(PebbleConfig{FS: fs, Dir: dataDir})
 	if err == nil {
 		states, err := s.GroupStates()
@@ -102,6 +105,28 @@ func mustRefuse(t *testing.T, when string, fs vfs.FS, file string) {
 	if strings.Count(err.Error(), advice) != 1 {
 		t.Errorf("%s: got %v, want the advice once: %s", when, err, advice)
 	}
+	if after := fileChecksums(t, fs, dataDir); !maps.Equal(before, after) {
+		t.Errorf("%s: the refusal has changed the files from %v to %v", when, before, after)
+	}
+}
+
+// fileChecksums returns the checksums of all files below a directory, by path.
+func fileChecksums(t *testing.T, fs vfs.FS, dir string) map[string]uint32 {
+	t.Helper()
+	names, err := fs.List(dir)
+	must(t, err)
+	sums := make(map[string]uint32)
+	for _, name := range names {
+		path := fs.PathJoin(dir, name)
+		info, err := fs.Stat(path)
+		must(t, err)
+		if info.IsDir() {
+			maps.Copy(sums, fileChecksums(t, fs, path))
+		} else {
+			sums[path] = crc32.ChecksumIEEE(read(t, fs, path))
+		}
+	}
+	return sums
 }
 
 const advice = "this node's data cannot be trusted: stop it, move " + dataDir +
@@ -143,6 +168,11 @@ func TestLostWAL(t *testing.T) {
 	t.Run("removed", func(t *testing.T) {
 		damaged := killed(disk)
 		must(t, damaged.Remove(wal))
+		mustRefuse(t, "removed", damaged, "")
+	})
+	t.Run("removed with its directory", func(t *testing.T) {
+		damaged := killed(disk)
+		must(t, damaged.RemoveAll(damaged.PathDir(wal)))
 		mustRefuse(t, "removed", damaged, "")
 	})
 	t.Run("cut short", func(t *testing.T) {
@@ -190,6 +220,35 @@ func TestFlippedTable(t *testing.T) {
 			expect(t, fmt.Sprintf("bit %d of %s", bit, name), s, want)
 			must(t, s.Close())
 		}
+	}
+}
+
+// TestDamagedManifestKeepsTheTables hides a table from Pebble, which would delete it as unused.
+func TestDamagedManifestKeepsTheTables(t *testing.T) {
+	disk := fill(t, 30, 4, 100)
+	s := openPebble(t, disk) // writes the table
+	want := dump(t, s)
+	must(t, s.Close())
+	names := slices.DeleteFunc(list(t, disk, ""), func(name string) bool { return !strings.HasPrefix(name, "MANIFEST") })
+	current := slices.Max(names)
+	manifest, marker := disk.PathJoin(dataDir, current), newest(t, disk, "", "."+current)
+	intact := read(t, disk, manifest)
+	for name, damage := range map[string]func(fs vfs.FS){
+		"a flipped bit": func(fs vfs.FS) { flip(t, fs, manifest, 8*int64(len(intact))-1) },
+		"cut short":     func(fs vfs.FS) { overwrite(t, fs, manifest, intact[:len(intact)-1]) },
+		"no marker":     func(fs vfs.FS) { must(t, fs.Remove(marker)) },
+	} {
+		damaged := killed(disk)
+		for _, wal := range list(t, damaged, "wal") { // a WAL that is kept for reuse still has the entries
+			must(t, damaged.Remove(damaged.PathJoin(dataDir, "wal", wal)))
+		}
+		damage(damaged)
+		mustRefuse(t, name, damaged, "")
+		overwrite(t, damaged, manifest, intact)
+		overwrite(t, damaged, marker, nil)
+		repaired := openPebble(t, damaged)
+		expect(t, name+", repaired", repaired, want)
+		must(t, repaired.Close())
 	}
 }
 

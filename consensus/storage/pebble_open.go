@@ -124,6 +124,9 @@ func (s *PebbleStore) openAndVerify(cfg PebbleConfig) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := verifyReadOnly(cfg, s.failStopFS, wal); err != nil {
+		return err
+	}
 	if s.db, err = openPebbleDB(cfg, s.failStopFS); err != nil {
 		return fmt.Errorf("%w%s", err, errorDetails(err))
 	}
@@ -209,9 +212,8 @@ func (s *PebbleStore) checkLastSynced(wal string) (err error) {
 	if err != nil {
 		return err
 	}
-	if acknowledged > s.commitNumber {
-		return fmt.Errorf("%w: %s (or the manifest): the last %d commits that were acknowledged are not there",
-			ErrCorrupt, wal, acknowledged-s.commitNumber)
+	if err := s.checkAcknowledged(acknowledged, wal); err != nil {
+		return err
 	}
 	if s.lastSyncedFile, err = s.failStopFS.OpenReadWrite(s.failStopFS.PathJoin(s.dataDir, lastSyncedFileName), "lockd-last-synced"); err != nil {
 		return err
@@ -394,8 +396,11 @@ func (s *PebbleStore) openForReading(cfg PebbleConfig) (acknowledged uint64, err
 	if s.db, err = pebble.Open(cfg.Dir, options); err != nil {
 		return 0, fmt.Errorf("%w%s", err, errorDetails(err))
 	}
+	if err := s.checkFormat(cfg); err != nil { // first, because the records of a newer format would look damaged
+		return 0, errors.Join(err, s.db.Close())
+	}
 	acknowledged, commitsErr := s.loadCommits()
-	if err := errors.Join(s.checkFormat(cfg), s.loadGroups(), commitsErr); err != nil {
+	if err := errors.Join(s.loadGroups(), commitsErr); err != nil {
 		return 0, errors.Join(err, s.db.Close())
 	}
 	s.snapshotDir = &snapshotDir{fs: s.failStopFS, dir: s.failStopFS.PathJoin(cfg.Dir, snapshotsDirName), log: cfg.Logger}

@@ -48,16 +48,14 @@ func openSnapshotDir(cfg PebbleConfig, fs vfs.FS, groups map[uint64]GroupState) 
 	if err := makeDurableDir(fs, d.dir); err != nil {
 		return nil, fmt.Errorf("make snapshot directory: %w", err)
 	}
+	if err := d.checkAllExist(groups); err != nil {
+		return nil, err
+	}
 	named := make(map[string]bool)
 	for id, g := range groups {
-		meta := g.Snapshot
-		if meta.Index == 0 {
-			continue
+		if meta := g.Snapshot; meta.Index != 0 {
+			named[d.snapshotPath(id, meta.Index, meta.Checksum)] = true
 		}
-		if err := d.checkExists(id, meta); err != nil {
-			return nil, fmt.Errorf("%w: %w", err, ErrCorrupt)
-		}
-		named[d.snapshotPath(id, meta.Index, meta.Checksum)] = true
 	}
 	names, err := fs.List(d.dir)
 	if err != nil {
@@ -90,6 +88,19 @@ func (s *PebbleStore) CreateSnapshot(group, index uint64) (SnapshotWriter, error
 	}
 	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: snapshotSyncBytes})
 	return &snapshotWriter{snapshotDir: d, group: group, index: index, tempPath: temp, file: f, hash: xxhash.New()}, nil
+}
+
+// checkAllExist returns ErrCorrupt if checkExists fails for the snapshot of a group.
+func (d *snapshotDir) checkAllExist(groups map[uint64]GroupState) error {
+	for id, g := range groups {
+		if g.Snapshot.Index == 0 {
+			continue
+		}
+		if err := d.checkExists(id, g.Snapshot); err != nil {
+			return fmt.Errorf("%w: %w", err, ErrCorrupt)
+		}
+	}
+	return nil
 }
 
 // checkExists returns an error if the file of meta is missing or has another size.
