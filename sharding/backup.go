@@ -78,15 +78,20 @@ func (r *Router) StartBackup(ctx context.Context) (write func(io.Writer) error, 
 		return nil, err
 	}
 	b := &clusterBackup{Router: r, ctx: ctx, backupNumber: newRandomNumber(r.core.RandomSource)}
-	until := r.core.Now() + r.core.ScaleTimeout(takeSnapshotsTimeout)
+	if err := b.awaitSnapshots(); err != nil {
+		b.endBackup()
+		return nil, err
+	}
+	return b.writeWithRestarts, nil
+}
+
+// awaitSnapshots retries takeSnapshots while it is interrupted, for takeSnapshotsTimeout.
+func (b *clusterBackup) awaitSnapshots() error {
+	until := b.core.Now() + b.core.ScaleTimeout(takeSnapshotsTimeout)
 	for {
 		err := b.takeSnapshots()
-		if err == nil {
-			return b.writeArchive, nil
-		}
-		if !errors.Is(err, routing.ErrSnapshotInterrupted) || r.core.Now() >= until {
-			b.endBackup()
-			return nil, err
+		if !errors.Is(err, routing.ErrSnapshotInterrupted) || b.core.Now() >= until {
+			return err
 		}
 	}
 }
@@ -172,10 +177,11 @@ func (b *clusterBackup) endBackup() {
 	b.askAllGroups(ctx, shardpb.BackupStep_BACKUP_END)
 }
 
-func (b *clusterBackup) writeArchive(w io.Writer) error {
-	defer b.endBackup()
+// writeArchive appends an archive of the current snapshots to w.
+func (b *clusterBackup) writeArchive(w *offsetWriter) error {
 	defer b.keepSnapshots()()
 	archive := zip.NewWriter(w)
+	archive.SetOffset(w.offset)
 	archive.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) {
 		return flate.NewWriter(w, flate.BestSpeed) // the service needs the processors too
 	})

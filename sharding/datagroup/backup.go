@@ -31,8 +31,8 @@ const (
 	backupChunkBytes = 64 << 10
 )
 
-// groupBackup is a leader's part of a backup. It is not replicated: a new leader
-// interrupts the backup.
+// groupBackup is a leader's part of a backup. It is not replicated: after a change of leader, the backup
+// takes new snapshots.
 type groupBackup struct {
 	backupNumber, snapshotAttempt uint64
 	lastUsedAt                    time.Duration
