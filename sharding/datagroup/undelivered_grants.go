@@ -3,6 +3,8 @@ package datagroup
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -56,6 +58,38 @@ func (g *answeredGrant) outlasts(other *answeredGrant) bool {
 		return true
 	}
 	return other.detachment != nil && g.detachment.endsAt > other.detachment.endsAt
+}
+
+// keyedResponse is a new grant under an Idempotency-Key, for an attached attempt.
+type keyedResponse struct {
+	result  *leasepb.Result
+	request *pendingAcquire // nil for the entry's own acquire, whose result Apply returns
+}
+
+// respondToKeyed passes the keyed grants of one entry to their calls. NewKey lets a node take its grant back, so calls
+// that share a key do not get it: one of the others may deliver the grant (S1).
+func respondToKeyed(responses []keyedResponse) {
+	callsByKey := make(map[uint64]int)
+	for _, r := range responses {
+		callsByKey[r.result.NewKey.Index]++
+	}
+	for _, r := range responses {
+		if callsByKey[r.result.NewKey.Index] > 1 {
+			r.result.NewKey = nil
+		}
+		if r.request != nil {
+			r.request.Settle(r.result, nil)
+		}
+	}
+}
+
+// withoutNewKey returns the result for a detached attempt, whose grant only the leader may take back.
+func withoutNewKey(r *leasepb.Result) *leasepb.Result {
+	if r.NewKey != nil {
+		r = proto.CloneOf(r)
+		r.NewKey = nil
+	}
+	return r
 }
 
 // callerGone takes back the locks that a command was granted after its caller had closed the call or, without

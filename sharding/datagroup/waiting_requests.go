@@ -110,9 +110,11 @@ func (q *waitingRequests) takeOwnResult(o *lease.Outcome) {
 func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.Outcome) {
 	q.grace.startTimers(now)
 	var grants []answeredGrant
+	var keyed []keyedResponse
 	if key := o.Result.NewKey; key != nil && len(o.AttemptResults) > 0 {
 		// The entry's own acquire may have joined detached attempts with its key, and shares their grant.
 		grants = append(grants, answeredGrant{keyIndex: key.Index})
+		keyed = append(keyed, keyedResponse{result: o.Result})
 	}
 	for i := range o.AttemptResults {
 		a := &o.AttemptResults[i]
@@ -141,8 +143,13 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.O
 				grants = append(grants, newAnsweredGrant(a.Attempt, a.SendCount, r, detached))
 			}
 		}
-		w.Settle(r, nil)
+		if r.NewKey != nil && detached == nil {
+			keyed = append(keyed, keyedResponse{result: r, request: w})
+			continue
+		}
+		w.Settle(withoutNewKey(r), nil)
 	}
+	respondToKeyed(keyed)
 	q.takeBackUndelivered(now, grants)
 }
 

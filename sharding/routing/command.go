@@ -37,6 +37,7 @@ type command struct {
 	// blockedSince is when a transaction was first in its way; 0: none was.
 	blockedSince time.Duration
 	hasClientKey bool
+	trustsNewKey bool // the cluster had unsharedKeyFormat before the first send
 	state        state
 	sentTo       consensus.GroupID // of the last send
 	ticket       uint64            // from the last NEEDS_REGISTRATION
@@ -69,6 +70,7 @@ func newCommand(c *Requests, cmd *leasepb.Command, began time.Duration) *command
 	if j.acquire != nil {
 		j.waitEnd += time.Duration(j.acquire.WaitMs) * time.Millisecond
 		j.acquire.Attempt = j.attempt
+		j.trustsNewKey = c.Topology().ClusterFormat >= unsharedKeyFormat
 		if c.Topology().ClusterFormat >= lease.UpdateFormat {
 			cmd.Format = max(cmd.Format, lease.UpdateFormat)
 		}

@@ -9,10 +9,19 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// beginCancel prepares the Cancel of a numbered acquire, and reports whether the command is one. A client with a key
-// can retry or withdraw its acquire, and no other command can be undone.
+// unsharedKeyFormat is the first format in which every leader omits Result.new_key from a grant that it gives to
+// several calls.
+const unsharedKeyFormat = 7
+
+// beginCancel prepares the Cancel of an acquire, and reports whether it has one. No other command can be undone.
+//
+// A client with a key can retry or withdraw its acquire, so a node takes back only a grant that it has received and
+// cannot confirm. The lease cannot expire while its home is down, and would block the lock for that long. No other
+// request with the key may have delivered the grant (S1): NewKey says that none has got it along with this one, and the
+// group ignores the Cancel if a retry has got it since (R13).
 func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bool {
-	if j.acquire == nil || !j.isNumbered() {
+	hasUnsharedGrant := j.trustsNewKey && j.result.GetNewKey() != nil
+	if j.acquire == nil || !j.isNumbered() && !hasUnsharedGrant {
 		return false
 	}
 	first := j.acquire.Locks[0]
@@ -27,6 +36,9 @@ func (j *command) beginCancel(now time.Duration, s *leaderSearch, r response) bo
 	}
 	j.cancel = &leasepb.Command{
 		AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Request: j.attempt, Op: &leasepb.Command_Cancel{Cancel: cancel},
+	}
+	if hasUnsharedGrant {
+		cancel.UnclaimedKey, j.cancel.Request = j.result.NewKey, nil
 	}
 	j.cancelCause = cmp.Or(r.err, api.ErrOutcomeUnknown)
 	within := settleWithin

@@ -256,7 +256,7 @@ func TestR29EarlyRead(t *testing.T) {
 	}
 }
 
-// R13: a grant that its client will not get is taken back, unless the client has a key.
+// R13: a grant that its client will not get is taken back, unless another request with its key may have it.
 func TestR29UnconfirmedGrantIsTakenBack(t *testing.T) {
 	deliver := func(ev RequestEvent) func(*acquireRig) { return func(r *acquireRig) { r.step(ev) } }
 	for name, c := range map[string]struct {
@@ -287,6 +287,26 @@ func TestR29UnconfirmedGrantIsTakenBack(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// R13: a lease cannot expire while its home is down, so its keyed grant would block the lock for the whole outage.
+func TestR29UnconfirmedGrantOfANewKeyIsTakenBack(t *testing.T) {
+	for _, format := range []uint64{unsharedKeyFormat - 1, unsharedKeyFormat} {
+		cmd, grant := withLease(0), remoteGrant(0)
+		cmd.Key = aKey(1)
+		grant.NewKey = &leasepb.RememberedKeyRef{Hash: cmd.Key.Hash, Index: 8}
+		r := newAcquireRig(t, format, cmd)
+		r.respond(grant)
+		r.requireRead()
+		r.timeOut()
+		if format == unsharedKeyFormat {
+			if cancel := r.requireCommand(r.lockGroup).GetCancel(); !proto.Equal(cancel.GetUnclaimedKey(), grant.NewKey) {
+				t.Fatalf("sent %v, want the Cancel of the key", cancel)
+			}
+			r.respond(&leasepb.Result{})
+		}
+		r.requireEnd(api.ErrOutcomeUnknown)
 	}
 }
 

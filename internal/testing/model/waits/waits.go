@@ -27,6 +27,8 @@ const (
 	CancelDeletesKey     Rule = "a Cancel deletes the key of the grant that it takes back"
 	RepeatProtectsHolder Rule = "a request that finds the lock held by its lease protects it from the Cancels of others"
 	NodeCancelsUnkeyed   Rule = "the serving node cancels an unkeyed attempt whose client has left"
+	NodeCancelsKey       Rule = "the serving node takes back a keyed grant that it cannot confirm"
+	NodeSparesSharedKey  Rule = "it does so only if no other attempt with the key was attached"
 	WithdrawalCancels    Rule = "a withdrawal cancels the attempts of its key and takes back their grant"
 	WithdrawalVoids      Rule = "a withdrawal voids its key"
 	WithdrawalSpares     Rule = "a withdrawal keeps a lock on which another request relies"
@@ -66,6 +68,8 @@ type attempt struct {
 	nodeCancel   uint8 // the send that the serving node cancels
 	grantIsSent  bool  // to the last send
 	grantIsValid bool  // no client has released the lock since that response was made
+	newKey       uint8 // the index of the key's record in that response, if its node may take the grant back
+	keyCancel    uint8 // the index of a grant that the node could not confirm
 	relies       bool  // its client believes that it holds the lock
 
 	hasCall       bool  // a call is open, perhaps at a deposed leader
@@ -137,7 +141,7 @@ func (hasKey Clients) checkState(s state, quiet bool) string {
 			return ghostWaiter
 		case quiet && a.isRecipient && (a.isUndelivered || a.isFinished && !a.relies):
 			return ghostHolder
-		case quiet && s.key.isRecipient && s.key.isUndelivered && !s.key.wasReplayed:
+		case quiet && s.key.isRecipient && (s.key.isUndelivered || a.keyCancel == s.key.index) && !s.key.wasReplayed:
 			return ghostHolder
 		}
 	}
@@ -228,10 +232,14 @@ func (x *stepper) nodeSteps(i int) {
 			a.nodeCancel = a.sendCount
 		}
 	})
+	step(was.newKey != 0, "cannot confirm its grant", 0, func(_ *state, a *attempt) {
+		a.closeCall()
+		a.isFinished, a.keyCancel = true, was.newKey
+	})
 	step(was.grantIsSent, "delivers its grant", 0, func(s *state, a *attempt) {
 		isIgnored := x.hasKey[i] && s.isWithdrawing && x.keeps(ClientIgnoresGrant)
 		a.isFinished, a.relies = true, a.grantIsValid && !isIgnored
-		a.grantIsSent, a.grantIsValid = false, false
+		a.grantIsSent, a.grantIsValid, a.newKey = false, false, 0
 		s.wasKeyDelivered = s.wasKeyDelivered || x.hasKey[i]
 	})
 	for send := uint8(1); send <= was.sendCount; send++ {
@@ -241,6 +249,7 @@ func (x *stepper) nodeSteps(i int) {
 
 func (a *attempt) closeCall() {
 	a.hasCall, a.isAttached, a.grantIsSent, a.grantIsValid = false, false, false, false
+	a.newKey = 0
 }
 
 // respond completes the call of an attempt. The node may send a refused attempt again, as after a lost response.
@@ -276,6 +285,7 @@ func (x *stepper) applySend(s *state, i int, send uint8) {
 // grant makes the lease a holder, for some attempts.
 func (x *stepper) grant(s *state, isGranted [2]bool) {
 	var isKeyAttached, isKeyDetached bool
+	var keyedCalls []*attempt
 	for i := range s.attempts {
 		a := &s.attempts[i]
 		switch {
@@ -283,6 +293,9 @@ func (x *stepper) grant(s *state, isGranted [2]bool) {
 			continue
 		case x.hasKey[i]:
 			isKeyAttached, isKeyDetached = isKeyAttached || a.isAttached, isKeyDetached || !a.isAttached
+			if a.isAttached && a.hasCall {
+				keyedCalls = append(keyedCalls, a)
+			}
 		default:
 			a.isRecipient, a.isUndelivered = true, !a.isAttached
 		}
@@ -292,6 +305,11 @@ func (x *stepper) grant(s *state, isGranted [2]bool) {
 	if isKeyAttached || isKeyDetached {
 		s.key.store(granted)
 		s.key.isRecipient, s.key.isUndelivered = true, isKeyDetached && (!isKeyAttached || !x.keeps(SparesSharedGrant))
+	}
+	if len(keyedCalls) == 1 || !x.keeps(NodeSparesSharedKey) {
+		for _, a := range keyedCalls {
+			a.newKey = s.key.index
+		}
 	}
 }
 
@@ -357,7 +375,11 @@ func (x *stepper) keySteps() {
 	x.Step(isUndelivered, model.Step{Text: "the grace of the key is over"}, func(s *state) {
 		s.key.leaderCancel = was.index
 	})
-	isCurrent := was.leaderCancel == was.index || was.leaderCancel != 0 && !x.keeps(CancelNamesIndex)
+	matches := func(index uint8) bool { return index == was.index || index != 0 && !x.keeps(CancelNamesIndex) }
+	isCurrent := matches(was.leaderCancel)
+	for _, a := range x.From.attempts {
+		isCurrent = isCurrent || matches(a.keyCancel) && x.keeps(NodeCancelsKey)
+	}
 	x.Step(isCurrent && was.isRecipient && !was.wasReplayed, model.Step{Text: "the Cancel of the key is applied"},
 		func(s *state) {
 			s.key.isUndelivered = false

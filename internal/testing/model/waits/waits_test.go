@@ -3,8 +3,8 @@ package waits
 import "testing"
 
 func TestRulesSuffice(t *testing.T) {
-	Explore(KeyAndRetry, "").ExpectNoViolation(t, 46_606)
-	Explore(KeyAndUnkeyed, "").ExpectNoViolation(t, 65_259)
+	Explore(KeyAndRetry, "").ExpectNoViolation(t, 63_543)
+	Explore(KeyAndUnkeyed, "").ExpectNoViolation(t, 71_339)
 }
 
 // TestRulesAreNeeded leaves out one rule at a time.
@@ -27,6 +27,8 @@ func TestRulesAreNeeded(t *testing.T) {
 		{CancelDeletesKey, KeyAndRetry, refusedRetry},
 		{RepeatProtectsHolder, KeyAndUnkeyed, takenBack},
 		{NodeCancelsUnkeyed, KeyAndUnkeyed, ghostHolder},
+		{NodeCancelsKey, KeyAndRetry, ghostHolder},
+		{NodeSparesSharedKey, KeyAndRetry, takenBack},
 		{WithdrawalCancels, KeyAndRetry, afterWithdrawn},
 		{WithdrawalVoids, KeyAndRetry, afterWithdrawn},
 		{WithdrawalSpares, KeyAndUnkeyed, takenBack},
