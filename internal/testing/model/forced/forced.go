@@ -1,7 +1,8 @@
 // Package forced is a model of a lock whose holder has its home in another group: of the read at home that completes an
 // acquire (R29), and of a forced release with its barrier (R24). One lease acquires and releases the lock up to three
 // times, and an operator forces a release twice. Notes of a lost lock and their removals arrive late or repeatedly, a
-// forced release can be abandoned with its leader, and the barrier can expire at any time.
+// forced release can be abandoned with its leader, and the barrier can expire at any time. The client can give up an
+// acquire, whose grant is then taken back (R13, R30).
 //
 // The lease stands for all holders that arrive during a forced release. Its registration is in package registration.
 package forced
@@ -16,6 +17,7 @@ const (
 	ReadsAfterChange   Rule = "a read at home that overlaps the acquire counts only if the lock has not changed since"
 	ReadsAfterLoss     Rule = "such a read counts only if the lock is not listed as lost"
 	ReadForgetsLoss    Rule = "the read at home removes the loss of an earlier token"
+	KeepsBeforeForget  Rule = "a loss is removed only for a grant that can no longer be taken back"
 	ForgetsOnlyEarlier Rule = "a loss is removed only for a greater token"
 	KeepsGreaterToken  Rule = "a late note does not replace the loss of a greater token"
 	NotesFirst         Rule = "the home group notes the loss before the lock is released"
@@ -65,6 +67,7 @@ type release struct {
 type state struct {
 	// The group of the lock.
 	lastToken, holder uint8
+	mayTakeBack       bool // the holder has a recipient
 	hasBarrier        bool
 	release           release
 	releaseCount      uint8
@@ -110,6 +113,7 @@ type stepper struct {
 func (x *stepper) keeps(r Rule) bool { return x.without != r }
 
 func (s *state) grant() {
+	s.mayTakeBack = s.holder == 0
 	if s.holder == 0 {
 		s.lastToken++
 		s.holder = s.lastToken
@@ -120,6 +124,7 @@ func (s *state) grant() {
 // changeLock records a change by another request.
 func (s *state) changeLock(holder uint8, hasBarrier bool) {
 	s.holder, s.hasBarrier = holder, hasBarrier
+	s.mayTakeBack = s.mayTakeBack && holder != 0
 	if s.acquire.isOpen && s.acquire.token == 0 {
 		s.acquire.hasChanged, s.acquire.wasPossible = true, !s.hasEnded
 	}
@@ -145,7 +150,7 @@ func (x *stepper) acquireSteps() {
 
 	isLossStale := was.lostToken != 0 && was.lostToken < a.token
 	respond := func(s *state, hasMissedLoss bool) {
-		s.acquire, s.reliesOn = acquire{}, a.token
+		s.acquire, s.reliesOn, s.mayTakeBack = acquire{}, a.token, false
 		if !a.wasPossible {
 			s.fault = endedGrant
 		} else if isLossStale && hasMissedLoss {
@@ -160,14 +165,23 @@ func (x *stepper) acquireSteps() {
 		switch {
 		case s.hasEnded:
 			s.acquire = acquire{} // 404
+		case isLossStale && s.holder != a.token:
+			respond(s, false) // the new grant is gone too, so the loss stays
 		case isLossStale && x.keeps(ReadForgetsLoss):
+			s.mayTakeBack = s.mayTakeBack && !x.keeps(KeepsBeforeForget)
 			s.removals |= 1 << a.token
 		default:
 			respond(s, true)
 		}
 	})
+	x.Step(a.token != 0, model.Chosen("the client withdraws its acquire"), func(s *state) {
+		s.acquire = acquire{}
+		if s.mayTakeBack {
+			s.changeLock(0, s.hasBarrier)
+		}
+	})
 	x.Step(was.reliesOn != 0 && !a.isOpen, model.Chosen("the client releases the lock"), func(s *state) {
-		s.reliesOn, s.holder = 0, 0
+		s.reliesOn, s.holder, s.mayTakeBack = 0, 0, false
 	})
 	x.Step(was.reliesOn != 0 && was.lostToken != 0, model.Chosen("a keepalive reports the loss"), func(s *state) {
 		s.reliesOn = 0

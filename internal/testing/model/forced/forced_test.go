@@ -2,7 +2,7 @@ package forced
 
 import "testing"
 
-func TestRulesSuffice(t *testing.T) { Explore("").ExpectNoViolation(t, 9_466) }
+func TestRulesSuffice(t *testing.T) { Explore("").ExpectNoViolation(t, 10_781) }
 
 // TestRulesAreNeeded leaves out one rule at a time.
 func TestRulesAreNeeded(t *testing.T) {
@@ -10,6 +10,7 @@ func TestRulesAreNeeded(t *testing.T) {
 		ReadsAfterChange:   endedGrant,
 		ReadsAfterLoss:     staleLoss,
 		ReadForgetsLoss:    staleLoss,
+		KeepsBeforeForget:  unnoticedLoss,
 		ForgetsOnlyEarlier: unnoticedLoss,
 		KeepsGreaterToken:  unnoticedLoss,
 		NotesFirst:         unnoticedLoss,
