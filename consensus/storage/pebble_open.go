@@ -127,6 +127,9 @@ func (s *PebbleStore) openAndVerify(cfg PebbleConfig) (err error) {
 	if err := verifyReadOnly(cfg, s.failStopFS, wal); err != nil {
 		return err
 	}
+	if err := s.failStopFS.fatalError(); err != nil {
+		return err // a read has stalled, and Pebble's first write would block forever
+	}
 	if s.db, err = openPebbleDB(cfg, s.failStopFS); err != nil {
 		return fmt.Errorf("%w%s", err, errorDetails(err))
 	}
