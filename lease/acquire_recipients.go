@@ -19,8 +19,8 @@ const GraceFormat = 6
 // is answered with the same grant.
 //
 // A holder without recipients stays until it is released or its lease ends. It has none if another request
-// of the lease relies on the lock, if its acquire was final, or if it was granted under an Idempotency-Key before
-// GraceFormat.
+// of the lease relies on the lock, if its acquire was final, if it has ended the report of a loss (R24), or if it was
+// granted under an Idempotency-Key before GraceFormat.
 
 // FinalAcquireFormat is the first format in which an acquire can ask for a grant that is never taken back (R13).
 const FinalAcquireFormat = 6

@@ -122,6 +122,8 @@ func operationOf(cmd *leasepb.Command) operation {
 		return checkpointTimers{op.CheckpointTimers}
 	case *leasepb.Command_Register:
 		return register{op.Register}
+	case *leasepb.Command_KeepGrants:
+		return keepGrants{op.KeepGrants}
 	case *leasepb.Command_ForgetLostLocks:
 		return forgetLostLocks{op.ForgetLostLocks}
 	case *leasepb.Command_TrimRegistrations:

@@ -129,6 +129,7 @@ func writeFormat(t *testing.T) {
 		"acquire jobs/n g1 ns=far here ticket=900 number=7 of=ann wait=9s attempt=1/50 key=k50",
 		"drop jobs g2 ns=far",
 		"register far p1 ticket=3",
+		"keep p1 locks=jobs/p1:900",
 		"regained jobs/p1 p1 token=900",
 		// A trim that removes an idle registration, and one that spares a waiter.
 		"acquire jobs/t1 t1 ns=far here ticket=900 number=8",

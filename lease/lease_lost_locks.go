@@ -53,6 +53,9 @@ func (s *State) forgetRegainedLocks(l *lease) {
 	}
 	for _, lost := range l.lostLocks {
 		if p := s.lockEntry(l.id, lost.lock); p != nil && !p.isWaiting() {
+			if s.endsLoss(l, lost.lock, p.token) {
+				s.clearRecipients(p)
+			}
 			s.forgetLostLock(l, lost.lock, p.token)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 //	acquire LOCK,... LEASE here [ticket=N number=N [of=OWNER] [brief] [old]]
 //	register NAMESPACE LEASE ticket=N
 //	confirm LOCK LEASE [token=N]          regained LOCK LEASE token=N
+//	keep LEASE locks=LOCK:TOKEN,...
 //
 // here sets ForLockGroup. The other options are the registration: of a one-shot lease with brief, and of a lease from
 // an earlier format with old.
@@ -34,6 +35,14 @@ func (s *script) addressToLockGroup(c call, cmd *leasepb.Command, a *leasepb.Acq
 
 func (s *script) buildRegistration(c call, cmd *leasepb.Command) {
 	id := s.lease(c)
+	if c.verb == "keep" {
+		keep := &leasepb.KeepGrants{Lease: id[:]}
+		for _, l := range c.decided() {
+			keep.Grants = append(keep.Grants, &leasepb.Grant{Namespace: l.Namespace, Lock: l.Lock, Token: l.Token})
+		}
+		cmd.Op = &leasepb.Command_KeepGrants{KeepGrants: keep}
+		return
+	}
 	if c.verb == "regained" {
 		forget := &leasepb.ForgetLostLocks{Lease: id[:], Grants: c.grants()}
 		cmd.Op = &leasepb.Command_ForgetLostLocks{ForgetLostLocks: forget}

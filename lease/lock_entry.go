@@ -136,6 +136,9 @@ func (s *State) addHolder(le *lease, l *lockRecord, p *lockEntry) {
 	l.countPermitEntry(p.mode, p.permitLimit)
 	le.uses.held++
 	if len(le.lostLocks) > 0 {
+		if s.endsLoss(le, p.lock, p.token) {
+			p.recipients = nil
+		}
 		s.forgetLostLock(le, p.lock, p.token)
 	}
 	s.countTouchedRecords(1)

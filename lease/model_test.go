@@ -39,6 +39,7 @@ type modelLease struct {
 	oneShot, running bool
 	delay            bool
 	owner            string
+	lost             []lockName // by force, and not granted again
 }
 
 // modelValues are an owner and metadata, as texts. In a request, "" is a value that was left out.
@@ -169,6 +170,7 @@ func (m *model) decide(cmd *leasepb.Command) leasepb.Code {
 		name := lockNameOf(op.ForceRelease.Lock)
 		for _, c := range slices.Clone(m.claims) {
 			if c.held && c.want.lock == name {
+				m.leases[c.lease].lost = append(m.leases[c.lease].lost, name)
 				m.end1(c)
 				if op.ForceRelease.GetLockDelayMs() > 0 {
 					m.delayed = append(m.delayed, c)
@@ -420,6 +422,10 @@ func (m *model) grant() {
 			for _, c := range mine {
 				c.slots = m.lowestFreeSlots(c.want)
 				c.held, c.recipients = true, maps.Clone(m.attempts[number])
+				l := m.leases[c.lease]
+				if i := slices.Index(l.lost, c.want.lock); i >= 0 {
+					l.lost, c.recipients = slices.Delete(l.lost, i, i+1), nil
+				}
 				for a := range c.recipients {
 					if m.keyed[a] {
 						c.recipients = nil

@@ -141,6 +141,8 @@ const (
 	oldCountedLaneCopies oldRule = 6
 	// oldNoReserve: a full group refuses its small namespaces too.
 	oldNoReserve oldRule = 6
+	// oldRegainedIsTakenBack: a grant can be taken back although it has removed its lock from the lost ones.
+	oldRegainedIsTakenBack oldRule = 6
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

@@ -677,7 +677,7 @@ func (s *script) build(c call) *leasepb.Command {
 			MakeWithdrawal(a)
 		}
 		cmd.Op = &leasepb.Command_Acquire{Acquire: a}
-	case "register", "regained":
+	case "register", "regained", "keep":
 		s.buildRegistration(c, cmd)
 	case "release", "release-all":
 		id := s.lease(c)

@@ -157,6 +157,9 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	}
 	allHeld := true // before the transaction
 	for i, w := range t.requestedLocks {
+		if s.endsLoss(l, w.lock, tokens[i]) {
+			done.recipients = nil // for all locks in other groups, because a transaction has only one list
+		}
 		s.forgetLostLock(l, w.lock, tokens[i])
 		wasHeldRemotely := voted[i].GetAtUnixMs() != 0 && !s.followsOldRule(oldRemoteRepeats)
 		allHeld = allHeld && (!w.needsGrant || wasHeldRemotely)

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"lockd/lease"
+	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -21,12 +23,42 @@ func (l *shardLeader) confirmLease(now time.Duration, q *shardpb.ConfirmLeaseQue
 	}
 	// The client's next keepalive must not report the new grant as lost (R24).
 	reply := l.newPromise(l.errNotDone())
-	l.proposeCommand(forget, func(err error) {
+	regained := forget.GetForgetLostLocks()
+	l.keepGrants(regained, func(kept []*leasepb.Grant, err error) {
 		if err != nil {
-			reply.Settle(nil, err)
+			reply.Settle(nil, l.errNotDone())
 			return
 		}
-		l.confirmLease(l.now, q).settle(reply)
+		regained.Grants = kept // the others are gone again, so their locks stay lost
+		l.proposeCommand(forget, func(err error) {
+			if err != nil {
+				reply.Settle(nil, err)
+				return
+			}
+			l.confirmLease(l.now, &shardpb.ConfirmLeaseQuery{Lease: q.Lease, Grants: kept}).settle(reply)
+		})
 	})
 	return queryReply{pending: reply}
+}
+
+// keepGrantsFormat is the first format with leasepb.KeepGrants.
+const keepGrantsFormat = 7
+
+// keepGrants calls done with those of the regained locks that their group will not take back. A withdrawal could
+// otherwise free a lock whose loss is forgotten, while the client relies on its earlier grant (S1).
+func (l *shardLeader) keepGrants(regained *leasepb.ForgetLostLocks, done func(kept []*leasepb.Grant, err error)) {
+	if l.shard.State.Format() < keepGrantsFormat {
+		done(regained.Grants, nil)
+		return
+	}
+	keep := &leasepb.Command{Format: keepGrantsFormat, Op: &leasepb.Command_KeepGrants{
+		KeepGrants: &leasepb.KeepGrants{Lease: regained.Lease, Grants: regained.Grants},
+	}}
+	to, message := lease.HashNamespace(regained.Grants[0].Namespace), routing.Message{Command: keep}
+	sendMessage(l, to, message, participantTimeout, func(_ time.Duration, r *leasepb.Result, err error) {
+		if err == nil {
+			err = lease.ResultError(r)
+		}
+		done(r.GetGrants(), err)
+	})
 }
