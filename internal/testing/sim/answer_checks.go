@@ -16,6 +16,7 @@ import (
 type trackedAcquire struct {
 	queueEntryCount  int
 	heldLocks        map[lease.ID]int // by lease
+	grants           []grantKey
 	isForSingleLock  bool
 	mayBeTransaction bool // a participant may undo parts of it after the answer
 	answeredNotDone  bool // an answer said that no lock was or will be granted
@@ -107,7 +108,7 @@ func (s *Sim) checkAbandonedRequest(n *simulatedNode, owner string, cmd *leasepb
 				soon, owner, a.queueEntryCount)
 		}
 		for _, held := range a.heldLocks {
-			if held > 0 && cmd.Key == nil {
+			if held > 0 && cmd.Key == nil && !s.reference.hasRegainedLock(a, id) {
 				s.reportViolation("R13: %s after its client disconnected, acquire %s still holds %d locks", soon, owner, held)
 			}
 		}
@@ -169,7 +170,7 @@ func (s *Sim) checkWithdrawal(owner string, id lease.ID) {
 		return
 	}
 	a.isWithdrawn = true
-	if held, isQueued := s.effectsOf(a, id); held != 0 || isQueued {
+	if held, isQueued := s.effectsOf(a, id); held != 0 && !s.reference.hasRegainedLock(a, id) || isQueued {
 		s.reportViolation("R30: acquire %s is withdrawn, but holds %d locks and has %d queue entries",
 			owner, held, a.queueEntryCount)
 	}

@@ -54,6 +54,7 @@ type lockHistory struct {
 	holders        map[lease.ID]*lockHolder
 	queue          []queueEntry
 	slots          map[int]*slotRecord
+	lostGrants     []grantKey
 }
 
 func (w *referenceModel) lockHistory(name lockName) *lockHistory {
@@ -132,6 +133,7 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 		w.checkGrant(r, name, l, e)
 		w.checkGrantedWait(name, l, e.Lease)
 		a.heldLocks[e.Lease]++
+		a.grants = append(a.grants, grantKey{name, e.Lease, e.Token})
 		if l.removeFromQueue(e.Lease) {
 			w.sim.eventCounts["grants to waiters"]++
 			a.queueEntryCount--
@@ -148,6 +150,9 @@ func (w *referenceModel) checkEvent(r *groupRecord, e *lease.Event) {
 			a = h.acquire
 		}
 		a.heldLocks[e.Lease]--
+		if e.Type == leasepb.EventType_EVENT_FORCED {
+			w.noteLoss(grantKey{name, e.Lease, e.Token})
+		}
 		a.lostLockByForce = a.lostLockByForce || e.Type == leasepb.EventType_EVENT_FORCED
 		if e.Type == leasepb.EventType_EVENT_RELEASED && e.Reason == "" {
 			w.grantRecord(grantKey{name, e.Lease, e.Token}).releasedAt = w.sim.now

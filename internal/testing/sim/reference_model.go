@@ -309,6 +309,9 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	if c := cmd.GetEndLease(); c != nil && c.Forced {
 		w.noteForcedEnd(r, c)
 	}
+	for _, l := range cmd.GetNoteLostLocks().GetLocks() {
+		w.noteLoss(grantKey{lockName{l.Lock.Namespace, l.Lock.Lock}, lease.IDFromBytes(l.Lease), l.Token})
+	}
 	w.appliedCommand, w.intentsBeforeEntry = cmd, intentsOf(r.fullState)
 	move := moveOfCommand(cmd)
 	pending := make(map[lease.TransactionID]*lease.Transaction)
