@@ -1592,6 +1592,7 @@ components:
         Withdraws the acquire that has the same Idempotency-Key and body, and acquires nothing. Its requests leave the
         queue, and its grant is released unless another request of the lease received it too. For two minutes plus
         `wait`, acquires with the key get 409 `withdrawn`, also if they arrive later. Ignore any grant under the key.
+        A grant that has removed a lock from `lost` stays until it is released.
         Safe to retry. Until all nodes are upgraded to a version that has this parameter, the response is 400.
       schema: {type: boolean, enum: [true]}
     LockInQuery:
