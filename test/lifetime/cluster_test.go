@@ -47,7 +47,7 @@ func (t quietT) Logf(format string, args ...any) { t.log.Printf(format, args...)
 
 // startCluster starts a cluster of an earlier release.
 func startCluster(w *world, release string) *cluster {
-	c := &cluster{w: w, binary: proc.BuildBinary(w.t), args: make(map[*proc.Node][]string)}
+	c := &cluster{w: w, binary: buildLockd(w.t), args: make(map[*proc.Node][]string)}
 	c.network = proc.NewNetwork(w.t, nodeCount)
 	c.Cluster = proc.NewCluster(quietT{w.t, w.log}, proc.Options{
 		NodeCount: nodeCount,

@@ -19,6 +19,7 @@ var (
 	durationFlag = flag.Duration("lifetime.duration", 0, "continue with random faults until the run is this long")
 	faultsFlag   = flag.String("lifetime.faults", "", "regular expression that selects faults; the upgrade always runs")
 	floodFlag    = flag.Float64("lifetime.flood", soak.Size(0.005, 1), "size of floods and of large states; 1 is full")
+	withoutFlag  = flag.String("lifetime.without", "", "fix to remove from the nodes; see "+withoutDir)
 	releaseFlag  = flag.String("lifetime.release", "", "binary of the last release; by default built from git history")
 )
 
