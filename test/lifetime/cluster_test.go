@@ -204,7 +204,9 @@ func (c *cluster) followerOf(lock string) *proc.Node {
 // handOver gives the group of a namespace another leader.
 func (c *cluster) handOver(namespace string) {
 	group, successor := fmt.Sprint(c.locate(namespace).Group), c.followerOf(namespace).Name
-	c.w.await("a hand-over to "+successor, func() bool { return c.operate("cluster", "leader", group, successor) == nil })
+	c.w.await("a hand-over to "+successor, func() bool {
+		return c.operate("cluster", "leader", group, successor) == nil
+	})
 }
 
 // leaderOf returns the node that leads the group of a lock or a namespace.
