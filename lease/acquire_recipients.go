@@ -70,6 +70,18 @@ func (s *State) clearRecipients(p *lockEntry) {
 	}
 }
 
+// noteRelyingTransaction keeps a lock held for a committed transaction with the recipients to. A holder that records
+// them all needs nothing more: late copies of the Prepare and the Finish that have made it must not make it final.
+func (s *State) noteRelyingTransaction(p *lockEntry, to trackedAttempts) {
+	isUnrecorded := func(w trackedAttempt) bool {
+		i := p.recipients.indexOfAttempt(w.attemptID)
+		return i < 0 || p.recipients[i].sendCount < w.sendCount
+	}
+	if len(to) == 0 || slices.ContainsFunc(to, isUnrecorded) || s.followsOldRule(oldLateFinishKeepsGrant) {
+		s.clearRecipients(p)
+	}
+}
+
 // noteRepeatedGrant updates the recipients of a holder with which an acquire is answered
 // again. If the acquire is a later send of a recipient, it replaces the earlier one.
 // Another numbered request becomes a further recipient, as long as there is room.

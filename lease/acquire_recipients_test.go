@@ -76,3 +76,32 @@ func TestR13FinalAcquireIsDecidedAtOnce(t *testing.T) {
 		requireCode(t, name, s, cmd, leasepb.Code_INVALID)
 	}
 }
+
+// R30: a second Prepare and Finish protect a holder from its Cancel only if they are for another request.
+func TestR13LateFinishKeepsAGrantOnlyInOldFormats(t *testing.T) {
+	first := &leasepb.Attempt{Boot: 1, Id: 1, SendCount: 1}
+	for name, c := range map[string]struct {
+		format uint64
+		second []*leasepb.Attempt
+		stays  bool
+	}{
+		"a copy":             {7, []*leasepb.Attempt{first}, false},
+		"a copy in format 6": {6, []*leasepb.Attempt{first}, true},
+		"a later send":       {7, []*leasepb.Attempt{{Boot: 1, Id: 1, SendCount: 2}}, true},
+		"another request":    {7, []*leasepb.Attempt{first, {Boot: 1, Id: 2, SendCount: 1}}, true},
+		"no recipients":      {7, nil, true},
+	} {
+		s := formatScript{newScript(t), c.format}
+		s.do("own far")
+		for _, recipients := range [][]*leasepb.Attempt{{first}, c.second} {
+			s.do("prepare 1 far/x a")
+			finish := s.build(parseCall(t, "finish commit 1 far a locks=far/x:1 decision=2"))
+			finish.GetFinish().Recipients = recipients
+			s.applied(1, finish)
+		}
+		s.do("cancel far/x a reason=client attempt=1/1 try=1 hold=1")
+		if got := s.holds("far", "x"); got != c.stays {
+			t.Errorf("%s: held is %t after the Cancel", name, got)
+		}
+	}
+}

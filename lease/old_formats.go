@@ -143,6 +143,8 @@ const (
 	oldNoReserve oldRule = 6
 	// oldRegainedIsTakenBack: a grant can be taken back although it has removed its lock from the lost ones.
 	oldRegainedIsTakenBack oldRule = 6
+	// oldLateFinishKeepsGrant: after late copies of its Prepare and its Finish, a grant cannot be taken back.
+	oldLateFinishKeepsGrant oldRule = 6
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

@@ -91,7 +91,7 @@ func (s *State) resolveIntent(le *lease, x *intent, granted bool, to trackedAtte
 		p := s.mustLockEntry(x.lease, x.lock)
 		if granted {
 			p = s.updateHolder(p, x.update())
-			s.clearRecipients(p) // the committed transaction relies on the lock
+			s.noteRelyingTransaction(p, to)
 		}
 		return p
 	}
