@@ -531,6 +531,10 @@ func (r *Replica) appendProposals() {
 			p.Done(nil, r.notLeaderError())
 			continue
 		}
+		if refusal := r.screenProposal(p); refusal != nil {
+			p.Done(refusal, nil)
+			continue
+		}
 		kept = append(kept, p)
 	}
 	if r.proposeToRaft(kept) {

@@ -56,7 +56,7 @@ type Shard struct {
 	Metrics   Metrics
 	// hasNewFormat is the result of HasNewFormat.
 	hasNewFormat bool
-	// checkedCommands are those that CheckEntry has decoded and Apply has not used yet, by the address of
+	// checkedCommands are those that were decoded for a check and that Apply has not used yet, by the address of
 	// the entry's data, which never change.
 	checkedCommands map[*byte]*leasepb.Command
 	checkedBytes    int // of their entries
@@ -86,13 +86,18 @@ func (s *Shard) CheckEntry(data []byte) error {
 	if err != nil {
 		return err
 	}
+	s.keepDecoded(data, cmd)
+	return nil
+}
+
+// keepDecoded saves Apply from decoding a command again.
+func (s *Shard) keepDecoded(data []byte, cmd *leasepb.Command) {
 	if len(s.checkedCommands) == maxCheckedCommands || s.checkedBytes+len(data) > maxCheckedBytes {
 		clear(s.checkedCommands)
 		s.checkedBytes = 0
 	}
 	s.checkedCommands[&data[0]] = cmd
 	s.checkedBytes += len(data)
-	return nil
 }
 
 // decodeEntry returns the command of an entry with data.

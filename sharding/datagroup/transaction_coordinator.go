@@ -53,7 +53,7 @@ const (
 	// blockedThreshold is the time after which a queued participant counts as blocked by
 	// other lock holders.
 	blockedThreshold = 50 * time.Millisecond
-	// transactionRetryPause is the pause before a failed step is repeated.
+	// transactionRetryPause is the pause before the first retry of a failed step.
 	transactionRetryPause = 100 * time.Millisecond
 )
 
@@ -80,6 +80,7 @@ type coordinator struct {
 	// resolvedIntentsAcks and terminationAcks are acknowledgments that are not yet in the log.
 	resolvedIntentsAcks []*leasepb.FinishedAck
 	terminationAcks     []*leasepb.RemoteLeaseDroppedAck
+	backlogs            map[consensus.GroupID]*backlog
 }
 
 func newCoordinator() coordinator {
@@ -88,6 +89,7 @@ func newCoordinator() coordinator {
 		unresolvedIntents: make(map[leaseInNamespace]int), delayedTerminations: make(map[leaseInNamespace]*leasepb.DropRemoteLease),
 		terminatingLeases: make(map[lease.ID]bool), blockedOnTermination: make(map[lease.ID][]*blockedRequest),
 		postponedEmptyReports: make(map[lease.ID][]lease.EmptyRemoteLease),
+		backlogs:              make(map[consensus.GroupID]*backlog),
 	}
 }
 
@@ -107,6 +109,7 @@ type roundPlan struct {
 	inheritedAge     time.Duration       // of the request at that time
 	heldByOthers     bool                // another lease held a wanted lock, or was ahead in its queue
 	blockingLocks    []*leasepb.LockView // as of the last refusal
+	failures         int                 // calls of retryOrAbort in all rounds
 	// mayHaveUnknownIntents is set for a round of an earlier coordinator, until its first Prepare is sent.
 	mayHaveUnknownIntents bool
 }
@@ -365,7 +368,8 @@ func (d *transactionAttempt) retryOrAbort(now time.Duration) {
 		return
 	}
 	d.queuedParticipant = nil
-	d.scheduleWakeup(now + transactionRetryPause)
+	d.scheduleWakeup(now + retryPause(d.failures))
+	d.failures++
 }
 
 // scheduleWakeup sets the time of handleWakeup, 0 for never. The coordinator also wakes for the next checkpoint.
@@ -393,6 +397,7 @@ func (d *transactionAttempt) handleWakeup(now time.Duration) {
 
 func (d *transactionAttempt) proposeRestart(p roundPlan) {
 	p.transactionBegan, p.heldByOthers, p.blockingLocks = d.transactionBegan, d.heldByOthers, d.blockingLocks
+	p.failures = d.failures
 	age := d.age(d.leader.now)
 	p.inheritedAge, p.patience = d.inheritedAge, age
 	restart := &leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_RESTART}
@@ -505,7 +510,7 @@ func (c *coordinator) departNow(of lease.ID) {
 func (c *coordinator) resolveRemoteIntents(t *lease.Transaction) {
 	for _, namespace := range t.Unacknowledged {
 		c.unresolvedIntents[leaseInNamespace{t.Lease, namespace}]++
-		c.resolveIntentsIn(t, namespace)
+		c.deliver(delivery{namespace, func(done func(error)) { c.resolveIntentsIn(t, namespace, done) }})
 	}
 }
 
@@ -515,16 +520,16 @@ type leaseInNamespace struct {
 	namespace string
 }
 
-func (c *coordinator) resolveIntentsIn(t *lease.Transaction, namespace string) {
+func (c *coordinator) resolveIntentsIn(t *lease.Transaction, namespace string, done func(error)) {
 	began := c.leader.now
 	c.sendResolveIntents(t, namespace, func(now time.Duration, _ *leasepb.Result, err error) {
-		if err != nil {
-			c.leader.scheduleTask(transactionRetryPause, func() { c.resolveIntentsIn(t, namespace) })
-			return
+		if err == nil {
+			c.leader.observePhase(phaseFinish, now-began)
+			c.noteIntentsResolved(leaseInNamespace{t.Lease, namespace})
+			ack := &leasepb.FinishedAck{Lease: t.Lease[:], Number: t.ID.Number, Namespaces: []string{namespace}}
+			c.resolvedIntentsAcks = append(c.resolvedIntentsAcks, ack)
 		}
-		c.leader.observePhase(phaseFinish, now-began)
-		c.noteIntentsResolved(leaseInNamespace{t.Lease, namespace})
-		c.resolvedIntentsAcks = append(c.resolvedIntentsAcks, &leasepb.FinishedAck{Lease: t.Lease[:], Number: t.ID.Number, Namespaces: []string{namespace}})
+		done(err)
 	})
 }
 
@@ -566,16 +571,20 @@ func (c *coordinator) terminateRemoteLeases(id lease.ID) {
 }
 
 func (c *coordinator) terminateRemoteLease(drop *leasepb.DropRemoteLease) {
-	if c.leader.groupBackup.postponeIfHeld(func() { c.terminateRemoteLease(drop) }) {
+	c.deliver(delivery{drop.Namespace, func(done func(error)) { c.sendDrop(drop, done) }})
+}
+
+func (c *coordinator) sendDrop(drop *leasepb.DropRemoteLease, done func(error)) {
+	if c.leader.groupBackup.postponeIfHeld(func() { c.sendDrop(drop, done) }) {
 		return
 	}
 	cmd := &leasepb.Command{AtUnixMs: c.leader.shard.requests.WallClock().UnixMilli(), Op: &leasepb.Command_DropRemoteLease{DropRemoteLease: drop}}
 	sendMessage(c.leader, lease.HashNamespace(drop.Namespace), routing.Message{Command: cmd}, participantTimeout, func(now time.Duration, r *leasepb.Result, err error) {
-		if err != nil {
-			c.leader.scheduleTask(transactionRetryPause, func() { c.terminateRemoteLease(drop) })
-			return
+		if err == nil {
+			acks := splitTerminationAck(lease.IDFromBytes(drop.Lease), drop.Namespace, r.Released)
+			c.terminationAcks = append(c.terminationAcks, acks...)
 		}
-		c.terminationAcks = append(c.terminationAcks, splitTerminationAck(lease.IDFromBytes(drop.Lease), drop.Namespace, r.Released)...)
+		done(err)
 	})
 }
 

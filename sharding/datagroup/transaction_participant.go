@@ -2,6 +2,7 @@ package datagroup
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -68,6 +69,7 @@ type intentResolver struct {
 	resolveAt     time.Duration // when it is handled next; 0: not scheduled
 	queryStatusAt time.Duration
 	queryInFlight bool
+	retries       int            // of the query, since the last response "pending"
 	lastPendingAt time.Duration  // when the latest query that the home group answered with "pending" was sent
 	wantsAbort    bool           // a blocked request needs the transaction to be aborted
 	firstSeenAt   time.Duration  // when an intent was seen first
@@ -258,7 +260,7 @@ func (p *participant) statusQueryInterval(w *intentResolver) time.Duration {
 // Finish commands.
 func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, readers []*blockedRead, o *shardpb.TransactionOutcome) {
 	if o.GetOutcome() == shardpb.Outcome_OUTCOME_PENDING {
-		w.lastPendingAt = asked
+		w.lastPendingAt, w.retries = asked, 0
 		for _, r := range readers {
 			p.noteReadAnswer(now, r, false)
 		}
@@ -270,7 +272,8 @@ func (p *participant) handleStatus(now, asked time.Duration, w *intentResolver, 
 		return
 	}
 	w.blockedReads = append(readers, w.blockedReads...)
-	w.queryStatusAt = now + transactionRetryPause // in case the Finish is not applied
+	w.queryStatusAt = now + retryPause(w.retries) // in case the Finish is not applied
+	w.retries++
 	p.scheduleResolver(w, w.queryStatusAt)
 	if o == nil {
 		return
@@ -408,6 +411,10 @@ func (p *participant) trackIntents(now time.Duration, cmd *leasepb.Command, o *l
 		if w := p.intentResolvers[lease.TransactionIDOf(op.Finish.Transaction)]; w != nil {
 			p.unblockIfSettled(now, w)
 		}
+		return
+	case *leasepb.Command_EndLostLeases:
+		// The resolvers of the removed intents would query the closed group until it opens.
+		p.unblockSettled(now, slices.Collect(maps.Values(p.intentResolvers)))
 		return
 	case *leasepb.Command_DropRemoteLease:
 		of = lease.IDFromBytes(op.DropRemoteLease.Lease)

@@ -11,10 +11,14 @@ import (
 const (
 	// LeaderTimeout is the time for which a request looks for a leader before it fails.
 	LeaderTimeout = 1500 * time.Millisecond
-	// RetryPause is the pause before the same replica is asked again, or before a further
+	// RetryPause is the shortest pause before the same replica is asked again, or before a further
 	// guess after maxGuesses wrong ones.
 	RetryPause = 20 * time.Millisecond
 	maxGuesses = 3
+	// A longer search pauses for a fraction of its age, up to maxRetryPause (R38). So backing off prolongs an election
+	// or a move by that fraction at most.
+	agePerRetryPause = 8
+	maxRetryPause    = 250 * time.Millisecond
 )
 
 // Target is the replica that receives a request, and the term in which it is believed to lead.
@@ -64,10 +68,11 @@ func (s *leaderSearch) nextTarget(now time.Duration, st consensus.ReplicaStatus)
 	if s.isStopped {
 		return Target{}, 0, ErrStopping
 	}
-	if s.retryAt == 0 {
-		s.retryAt = now + RetryPause
-	}
 	limit := s.limit(now)
+	if s.retryAt == 0 {
+		untilLastTry := limit - RetryPause - now
+		s.retryAt = now + max(RetryPause, min((now-s.since)/agePerRetryPause, maxRetryPause, untilLastTry))
+	}
 	if now >= limit {
 		return Target{}, 0, &api.UnavailableError{RetryAfter: time.Second, Reason: "no leader answers"}
 	}
