@@ -143,6 +143,11 @@ func (cmd claimInitialRanges) apply(s *State) *leasepb.Result {
 		if cmd.GetCounter() > s.counter { // R16
 			s.counter = cmd.Counter
 			s.raiseIndexes()
+			// A node may still resend an acquire with a ticket of the lost group. If the home of its lease is lost
+			// too, no Drop would ever release the lock (R29).
+			if !s.followsOldRule(oldTicketsSurviveReset) {
+				s.invalidateAllTickets()
+			}
 		}
 	}
 	return &leasepb.Result{}

@@ -138,6 +138,14 @@ var oldRuleCases = []struct {
 		}
 		return true
 	}},
+	{"oldTicketsSurviveReset", 6, func(s formatScript) bool {
+		s.do("create a", "group b", "acquire far/x a here", "group replacement")
+		claim := &leasepb.ClaimInitialRanges{Ranges: s.log["b"][0].GetClaimInitialRanges().Ranges, Counter: 1000}
+		op := &leasepb.Command_ClaimInitialRanges{ClaimInitialRanges: claim}
+		s.state, s.log[s.group] = New(), nil
+		s.applied(1, &leasepb.Command{Format: s.format, Op: op})
+		return s.result("acquire far/x a here ticket=1 number=1").Code == leasepb.Code_OK
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the
