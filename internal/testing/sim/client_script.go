@@ -24,6 +24,7 @@ var pacedPool = [maxSimulatedLimit]string{"a", "b", "c", "d"}
 // model can check. It ends when clientsEnding is set.
 func (c *simulatedClient) runScript() {
 	for !c.sim.clientsEnding {
+		c.pauseIfRequested()
 		switch x := c.sim.rng.Float64(); {
 		case x < 0.04:
 			c.usePacedLock()

@@ -54,6 +54,7 @@ type lockHistory struct {
 	holders        map[lease.ID]*lockHolder
 	queue          []queueEntry
 	slots          map[int]*slotRecord
+	lostHolds      []lostHold
 	lostGrants     []grantKey
 }
 

@@ -72,6 +72,7 @@ type groupRecord struct {
 	leadersByTerm  map[uint64]consensus.NodeID
 	raftSafety     *raftSafety
 	lastLeaderAt   time.Duration // when a replica last became the leader
+	requestCount   int           // commands and linearizable queries that have reached a leader
 }
 
 type entryRecord struct {
@@ -180,6 +181,7 @@ func (m *checkedMachine) Query(now, received time.Duration, query any) any {
 		return m.StateMachine.Query(now, received, query)
 	}
 	r := m.node.sim.reference.groupRecord(m.group)
+	r.requestCount++
 	if m.appliedEntries < len(r.entries) && r.entries[m.appliedEntries].firstAppliedAt <= q.receivedAt {
 		m.node.sim.reportViolation("S6, R5: node %d answers a query of %s for group %d without entry %d, which another node had applied before the query",
 			m.node.id, q.receivedAt, m.group, r.entries[m.appliedEntries].index)
@@ -353,6 +355,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 			l.lockDelays = nil
 		}
 	}
+	w.followLosses(cmd, &o)
 	w.noteDelayedIntents(r.fullState)
 	for i := range o.Events {
 		w.checkEvent(r, &o.Events[i])

@@ -79,6 +79,9 @@ type Sim struct {
 	faults         activeFaults
 	healedAt       time.Duration // when all faults ended; 0: not yet
 	clientsEnding  bool          // no client begins new work
+
+	clientsPausedUntil time.Duration
+	pausedClients      int
 }
 
 // replicaSettings are drawn from the seed, and are the same for all replicas.
@@ -136,6 +139,7 @@ func Run(cfg Config) (r *Report, err error) {
 	s.endAllFaults()
 	s.checkProgress()
 	s.drainClients()
+	s.checkQuiet()
 	s.checkFencedStores()
 	return r, err
 }

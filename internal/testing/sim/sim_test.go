@@ -62,6 +62,7 @@ var exercised = []string{
 	"replays", "replays of ended grants", "replays that overrule a node", "replays after a move", "moved: lanes",
 	"keys without room", "moved: keys ahead of the freeze",
 	"stale copies", "stale copies after a move", "batched operations at the wrong group",
+	"commands refused before the log",
 	"batched operations without room", "parts of batches that a move has divided again", "batched grants in histories",
 	"grants with slots", "grants with resources", "slots granted beside a lock-delay",
 	"superseded waits", "successors ahead of other waiters", "superseding requests queued again",
