@@ -39,6 +39,7 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	}
 	oneShot := op.OneShot != nil
 	hasKey := len(r.Header[idempotencyHeader]) > 0
+	x.waitsFor = waitTarget{namespace: locks[0].Namespace, lock: locks[0].Lock}
 	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), 0)
 	if err != nil {
 		return nil, err
@@ -93,7 +94,7 @@ const minKeyedWait = time.Second
 // after the client closed its side of the connection, or when its caller loses the right to
 // the request: see guard.LostAccess. It returns an error if too many requests of the caller wait.
 func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time.Duration, isStream bool) (ctx context.Context, done func(), err error) {
-	endWait, err := s.guard.BeginWait(&x.caller)
+	endWait, err := s.beginWait(x)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -78,6 +78,7 @@ type Server struct {
 	cfg              Config
 	service          Service
 	guard            *guard.Guard
+	waitRoom         *waitRoom
 	router           *mux.Router
 	routes           map[*mux.Route]*route
 	lockActionRoutes map[string]*route // by the last segment of the path
@@ -95,7 +96,7 @@ type Server struct {
 
 // New returns a Server that serves the cluster behind svc, until Drain.
 func New(cfg Config, svc Service) *Server {
-	s := &Server{cfg: cfg, service: svc}
+	s := &Server{cfg: cfg, service: svc, waitRoom: newWaitRoom(cfg.Quotas.AllWaits)}
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
 	s.guard = guard.New(s.servingContext, cfg.Config, svc)

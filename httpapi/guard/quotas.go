@@ -26,7 +26,11 @@ type Quotas struct {
 	AllWaits int
 }
 
-var errTooManyWaits = &api.UnavailableError{RetryAfter: time.Second, Reason: "too many requests wait at this node; ask another one, or let this one open more files (ulimit -n)"}
+var errTooManyWaits = &api.UnavailableError{
+	RetryAfter: time.Second,
+	Reason: "too many requests wait at this node; ask another one, " +
+		"or give this one more memory (--max-node-bytes) or open files (ulimit -n)",
+}
 
 // QuotaError is returned for a request that exceeds Quotas.
 type QuotaError struct {
