@@ -117,7 +117,7 @@ func newClientServers(
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
 			Links: node.Links(),
 		}, service)
-		server := rest.NewConsulServer(consul)
+		server := rest.NewConsulServer(limitConsulWaits(consul, maxWaits(l[1].maxConns)))
 		server.Handler = meterConsul(server.Handler, m)
 		server.RegisterOnShutdown(consul.Drain)
 		servers = append(servers, clientServer{Server: server, listener: l[1]})

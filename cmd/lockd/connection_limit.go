@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -46,17 +47,34 @@ func divideFileLimit(files int) fileLimits {
 	return fileLimits{clientConns: files/2 - peers, peerConns: peers, storeTables: min(files/4, maxStoreTables)}
 }
 
-// limitedListener limits the number of open connections, because the store ends the
+// maxWaits returns how many connections may have a waiting request. The others are for renewals, releases and other
+// short requests: a sixteenth, and up to a quarter if that would be fewer than 256.
+func maxWaits(maxConns int) int {
+	return maxConns - max(maxConns/16, min(maxConns/4, 256))
+}
+
+// acceptPatience returns the patience of a listener for clients. It is shorter for a small listener, so that silent
+// connections cannot slow it to fewer than 1,000 new ones a second.
+func acceptPatience(maxConns int) time.Duration {
+	return min(time.Duration(maxConns-maxWaits(maxConns))*time.Millisecond, time.Second)
+}
+
+// roomPollInterval is how often a full listener looks for room.
+const roomPollInterval = time.Millisecond
+
+// limitedListener limits the number of open connections, because each needs memory, and the store ends the
 // process if it cannot open a file. At the limit, a new connection replaces the one that
 // has been idle for the longest time. If none is idle, the new connection is refused.
 type limitedListener struct {
 	net.Listener
 	maxConns int
+	patience time.Duration  // see mustWaitForRoom
 	refusals zerolog.Logger // has one line in each interval
 
-	mu        sync.Mutex
-	openConns int
-	idleConns list.List // *limitedConn values, the longest idle first
+	mu         sync.Mutex
+	openConns  int
+	admittedAt time.Time // of the newest connection
+	idleConns  list.List // *limitedConn values, the longest idle first
 }
 
 // limitedConn counts as idle unless http.Server is answering a request on it, or it belongs
@@ -65,6 +83,7 @@ type limitedConn struct {
 	net.Conn
 	listener    *limitedListener
 	closed      bool
+	sparedUntil time.Time     // zero once a request has arrived
 	idleElement *list.Element // in listener.idleConns; nil while a request is answered
 }
 
@@ -82,22 +101,43 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
+// mustWaitForRoom reports whether a full listener should leave new connections in the kernel's backlog for a moment.
+// Accepting is much faster than serving. Without the wait, a burst of clients would close each other's connections
+// before their requests are read, or be refused while short requests complete, and renewals would be among them.
+// The caller holds l.mu.
+func (l *limitedListener) mustWaitForRoom() bool {
+	if l.openConns < l.maxConns {
+		return false
+	}
+	if longest := l.idleConns.Front(); longest != nil {
+		return time.Now().Before(longest.Value.(*limitedConn).sparedUntil)
+	}
+	return time.Since(l.admittedAt) < l.patience
+}
+
 // admitConn returns nil if conn must be refused.
 func (l *limitedListener) admitConn(conn net.Conn) net.Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	for l.mustWaitForRoom() {
+		l.mu.Unlock()
+		time.Sleep(roomPollInterval)
+		l.mu.Lock()
+	}
 	if l.openConns >= l.maxConns {
 		longest := l.idleConns.Front()
 		if longest == nil {
 			l.refusals.Warn().Stringer("address", l.Addr()).Int("limit", l.maxConns).
-				Msg("connections are refused: the limit of open files allows no more; raise it (ulimit -n, LimitNOFILE=)")
+				Msg("connections are refused: raise the limit of open files (ulimit -n, LimitNOFILE=), " +
+					"or of memory (--max-node-bytes)")
 			return nil
 		}
 		c := longest.Value.(*limitedConn)
 		c.Conn.Close()
 		l.noteClosed(c)
 	}
-	c := &limitedConn{Conn: conn, listener: l}
+	l.admittedAt = time.Now()
+	c := &limitedConn{Conn: conn, listener: l, sparedUntil: l.admittedAt.Add(l.patience)}
 	c.idleElement = l.idleConns.PushBack(c)
 	l.openConns++
 	return c
@@ -119,6 +159,7 @@ func (l *limitedListener) setConnIdle(c *limitedConn, idle bool) {
 	case c.idleElement != nil && !idle:
 		l.idleConns.Remove(c.idleElement)
 		c.idleElement = nil
+		c.sparedUntil = time.Time{}
 	case c.idleElement == nil && idle && !c.closed:
 		c.idleElement = l.idleConns.PushBack(c)
 	}

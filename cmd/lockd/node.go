@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -43,7 +40,8 @@ type nodeSecurity struct {
 // openClusterNode opens the data directory and starts the node on it. The node closes
 // peers. ctx bounds the time for joining a cluster.
 func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Listener, by nodeSecurity, logger zerolog.Logger, m *metrics.Metrics, retired func(), fatal func(error)) (*sharding.Node, error) {
-	store, err := openStoreWithTimeout(c.DataDir, c.DiskTimeout, logger, exitOnStall(fatal, logger))
+	store, err := openStoreWithLimits(
+		c.DataDir, c.DiskTimeout, c.storeMemory(memorySize()), logger, exitOnStall(fatal, logger))
 	if err != nil {
 		return nil, markWrongSetting(explainStall(err))
 	}
@@ -78,12 +76,12 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 }
 
 func openStore(dir string, logger zerolog.Logger, fatal func(error)) (*storage.PebbleStore, error) {
-	return openStoreWithTimeout(dir, 0, logger, fatal)
+	return openStoreWithLimits(dir, 0, Config{}.storeMemory(memorySize()), logger, fatal)
 }
 
-// openStoreWithTimeout opens a store that fails if a disk operation takes as long as timeout, unless that is 0.
-func openStoreWithTimeout(
-	dir string, timeout time.Duration, logger zerolog.Logger, fatal func(error),
+// openStoreWithLimits opens a store that fails if a disk operation takes as long as timeout, unless that is 0.
+func openStoreWithLimits(
+	dir string, timeout time.Duration, memoryBytes int64, logger zerolog.Logger, fatal func(error),
 ) (*storage.PebbleStore, error) {
 	// The store could not tell this from a directory that another process has locked.
 	if err := unix.Access(dir, unix.W_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
@@ -99,7 +97,7 @@ func openStoreWithTimeout(
 	}
 	return storage.OpenPebble(storage.PebbleConfig{
 		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, Logger: logger, OnFatal: fatal,
-		StallLimit: timeout,
+		StallLimit: timeout, MemoryBytes: memoryBytes,
 	})
 }
 
@@ -149,47 +147,6 @@ func (c Config) groupQuotas() routing.Quotas {
 	return routing.Quotas{GroupBytes: most, LeasesPerCaller: int64(c.Quotas.CallerLeases)}
 }
 
-// callerQuotas leaves a sixteenth of the connections to requests that do not wait.
 func (c Config) callerQuotas(maxConns int) guard.Quotas {
-	return guard.Quotas{RequestsPerSecond: c.Quotas.CallerRate, Waits: c.Quotas.CallerWaits, AllWaits: maxConns - maxConns/16}
-}
-
-// defaultMaxGroupBytes leaves room for the default number of groups, which is four: when all
-// of them are full, their records need a quarter of the memory, and Go's garbage collector as
-// much again.
-func defaultMaxGroupBytes(memory int64) int64 {
-	return min(max(memory/16, minMaxGroupBytes), lease.MaxGroupBytes)
-}
-
-// memoryBudget returns --max-node-bytes or its default, which has room for the records of four full groups, for the
-// keys of two, and for events and logs. It grows with --max-group-bytes, so that it does not undercut a limit that the
-// operator has raised.
-func (c Config) memoryBudget(memory int64) int64 {
-	if c.Quotas.NodeBytes != 0 {
-		return int64(c.Quotas.NodeBytes)
-	}
-	return 7 * max(memory/16, int64(c.Quotas.GroupBytes), minMaxGroupBytes)
-}
-
-func memorySize() int64 { return readMemorySize("/proc/meminfo", "/sys/fs/cgroup/memory.max") }
-
-// assumedMemory is the size of the memory if the system does not tell it.
-const assumedMemory = 4 << 30
-
-// readMemorySize returns the memory of the machine or, if that is less, of the container. The
-// files are those of Linux; one that is missing sets no limit.
-func readMemorySize(machineFile, containerFile string) int64 {
-	size := int64(assumedMemory)
-	if text, err := os.ReadFile(machineFile); err == nil {
-		var kib int64
-		if _, err := fmt.Sscanf(string(text), "MemTotal: %d kB", &kib); err == nil {
-			size = kib << 10
-		}
-	}
-	if text, err := os.ReadFile(containerFile); err == nil {
-		if most, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil { // else it is "max"
-			size = min(size, most)
-		}
-	}
-	return size
+	return guard.Quotas{RequestsPerSecond: c.Quotas.CallerRate, Waits: c.Quotas.CallerWaits, AllWaits: maxWaits(maxConns)}
 }

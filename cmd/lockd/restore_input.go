@@ -17,11 +17,8 @@ const stdinPath = "-"
 // maxBackupBytes returns the size of an unpacked backup above which this machine cannot restore it, or 0 if its
 // memory is unknown. A state can be smaller than its snapshot, because records share names, but not by half.
 func maxBackupBytes() int64 {
-	const machineFile = "/proc/meminfo"
-	if _, err := os.Stat(machineFile); err != nil {
-		return 0
-	}
-	return 2 * readMemorySize(machineFile, "/sys/fs/cgroup/memory.max")
+	size, _ := systemMemory() // if the cgroup cannot be read, the machine's memory is still a bound
+	return 2 * size
 }
 
 // backupName returns the source of --from for messages.

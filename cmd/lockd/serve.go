@@ -68,6 +68,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	logger, logs := newLogger(c, stderr, m.CountDroppedLine)
 	defer logs.Close()
 	c.logIgnoredVariables(logger)
+	limitGoMemory(logger)
 
 	auditLog, closeAuditLog, err := openAuditLog(c, logger)
 	if err != nil {
@@ -102,11 +103,14 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		background.Go(func() { clientCAs.followFile(ctx) })
 		background.Go(func() { clientCAs.followConns(ctx) })
 	}
-	clients, err := listenForClients(c, files.clientConns, logger)
+	clients, err := listenForClients(c, c.maxClientConns(memorySize(), files), logger)
 	if err != nil {
 		return err
 	}
 	defer clients.closeAll()
+	for _, l := range clients {
+		l.patience = acceptPatience(l.maxConns)
+	}
 	rest := clients[0]
 	peers, err := listenLimited("peer-listen", c.Addrs.PeerListen, files.peerConns, logger)
 	if err != nil {
