@@ -118,7 +118,17 @@ func TestExhaustion(t *testing.T) {
 		}
 	})
 	send("POST", crowded.URL, acquirePath("jobs", "new"), nil).RequireStatus(t, 429)
-	send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 500)
+	// Consul's namespace is small, and grows until it has used its share of the reserve.
+	var extraSessions []string
+	created := send("PUT", "http://"+consul, "/v1/session/create", nil).RequireStatus(t, 200)
+	for created.StatusCode == 200 && len(extraSessions) < 100 {
+		extraSessions = append(extraSessions, created.StringField("ID"))
+		created = send("PUT", "http://"+consul, "/v1/session/create", nil)
+	}
+	created.RequireStatus(t, 500)
+	for _, id := range extraSessions {
+		send("PUT", "http://"+consul, "/v1/session/destroy/"+id, nil).RequireStatus(t, 200)
+	}
 	send("PUT", "http://"+consul, "/v1/session/renew/"+session.StringField("ID"), nil).RequireStatus(t, 200)
 	send("POST", crowded.URL, "/v1/leases/"+held.StringField("lease")+"/keepalive", nil).RequireStatus(t, 200)
 	send("POST", crowded.URL, releasePath("jobs", "held"), m{"lease": held.StringField("lease")}).RequireStatus(t, 200)
