@@ -87,7 +87,8 @@ func (l *lockHistory) freeSlots(h *lockHolder, index uint64, mayBeDelayed bool) 
 func (w *referenceModel) noteDelayedIntents(state *lease.State) {
 	for k := range w.intentsBeforeEntry {
 		home := w.stateOwningHash(k.lease.HomeHash())
-		if home == nil || hasLiveLease(home, k.lease) || !state.Lock(k.lock.namespace, k.lock.lock).InLockDelay {
+		isAlive := home != nil && hasLiveLease(home, k.lease) // a lost home has no state
+		if isAlive || !state.Lock(k.lock.namespace, k.lock.lock).InLockDelay {
 			continue
 		}
 		for n := range maxSimulatedLimit {
