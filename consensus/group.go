@@ -131,9 +131,9 @@ func (g *Group) Query(q any, done func(any, error)) { g.enqueueQuery(q, false, d
 func (g *Group) QueryStale(q any, done func(any, error)) { g.enqueueQuery(q, true, done) }
 
 func (g *Group) enqueueQuery(q any, stale bool, done func(any, error)) {
-	received := g.node.Now()
+	query := Query{MachineQuery: q, ReceivedAt: g.node.Now(), AllowStale: stale, Done: done}
 	if err := g.addToInbox(func(in *ReplicaInbox) bool {
-		return appendWithin(&in.Queries, maxQueuedRequests, Query{MachineQuery: q, ReceivedAt: received, AllowStale: stale, Done: done})
+		return appendWithin(&in.Queries, g.replica.admission.queryBound(q), query)
 	}); err != nil {
 		done(nil, err)
 	}

@@ -25,6 +25,8 @@ type pendingReads struct {
 	queuedQueries []Query
 	currentRound  *readIndexRound
 	readContexts  readContexts
+	// confirmedQueries have passed their round, and wait for a turn with time to spare (R35).
+	confirmedQueries []Query
 }
 
 // awaitsContext reports whether a heartbeat response with this context can confirm the current round.
@@ -78,6 +80,7 @@ func (r *Replica) answerReads(now time.Duration) {
 	case rd != nil && !rd.isConfirmed && now-rd.requestedAt > 2*r.config.Heartbeat:
 		r.requestReadIndex(now, rd) // raft may drop a request without an error, and the network may lose its messages
 	}
+	r.answerConfirmed(now)
 }
 
 // requestReadIndex asks raft for a confirmation. All queries of the round have arrived
@@ -114,15 +117,42 @@ func (r *Replica) finishRound(now time.Duration) {
 	r.pendingReads.currentRound = nil
 	r.contacts.last = now
 	for _, q := range rd.queries {
+		if policy := r.admission.policy; policy != nil && !policy.IsUrgent(q.MachineQuery) {
+			r.pendingReads.confirmedQueries = append(r.pendingReads.confirmedQueries, q)
+			continue
+		}
 		q.Done(r.stateMachine.Query(now, q.ReceivedAt, q.MachineQuery), nil)
 	}
 }
 
-func (r *Replica) failReads() {
-	if r.pendingReads.currentRound == nil && len(r.pendingReads.queuedQueries) == 0 {
+// answerConfirmed responds to the queries that are not urgent, for half a heartbeat interval at most. The others stay
+// for the next turn, and then see a later state, which is as linearizable.
+func (r *Replica) answerConfirmed(now time.Duration) {
+	queries := r.pendingReads.confirmedQueries
+	if len(queries) == 0 || !r.isVoter() {
 		return
 	}
-	failed := r.pendingReads.queuedQueries
+	count, limit := 0, r.config.Now()+r.config.Heartbeat/2
+	for ; count < len(queries) && (count == 0 || r.config.Now() < limit); count++ {
+		q := &queries[count]
+		q.Done(r.stateMachine.Query(now, q.ReceivedAt, q.MachineQuery), nil)
+	}
+	r.pendingReads.confirmedQueries = withoutFirst(queries, count)
+}
+
+// queueRead queues a linearizable query, or returns false if too many wait. Other queries cannot take the room of
+// urgent ones.
+func (r *Replica) queueRead(q Query) bool {
+	bound := r.admission.queryBound(q.MachineQuery) - len(r.pendingReads.confirmedQueries)
+	return appendWithin(&r.pendingReads.queuedQueries, bound, q)
+}
+
+func (r *Replica) failReads() {
+	failed := append(r.pendingReads.confirmedQueries, r.pendingReads.queuedQueries...)
+	if r.pendingReads.currentRound == nil && len(failed) == 0 {
+		return
+	}
+	r.pendingReads.confirmedQueries = nil
 	if r.pendingReads.currentRound != nil {
 		failed = append(r.pendingReads.currentRound.queries, failed...)
 	}

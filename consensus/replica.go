@@ -50,6 +50,7 @@ type Replica struct {
 
 	leadership       leadership
 	campaign         campaignState
+	admission        admission
 	pendingProposals pendingProposals
 	pendingReads     pendingReads
 	snapshotSchedule snapshotSchedule
@@ -240,6 +241,7 @@ func newReplica(c ReplicaConfig, st storage.GroupState) (*Replica, error) {
 		},
 		refusedMessages: refusedMessages{log: logger, onRefusal: c.OnRefusal},
 	}
+	r.admission = newAdmission(c.StateMachine)
 	r.setConfState(st.Snapshot.ConfState)
 	r.pendingReads.readContexts = readContexts{node: r.id, boot: c.Boot, group: st.Group}
 	rn, err := raft.NewRawNode(&raft.Config{
@@ -370,17 +372,13 @@ func (r *Replica) lastMajorityContact(now time.Duration, voters []uint64) time.D
 	return at[(len(at)-1)/2]
 }
 
-func (r *Replica) queueProposals(p []Proposal) {
-	r.pendingProposals.queued = append(r.pendingProposals.queued, p...)
-}
-
 func (r *Replica) handleQueries(now time.Duration, queries []Query) {
 	for _, q := range queries {
 		if q.AllowStale {
 			q.Done(r.stateMachine.Query(now, q.ReceivedAt, q.MachineQuery), nil)
 			continue
 		}
-		if !appendWithin(&r.pendingReads.queuedQueries, maxQueuedRequests, q) {
+		if !r.queueRead(q) {
 			q.Done(nil, ErrOverloaded)
 			continue
 		}
@@ -419,6 +417,7 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	r.stepAsideOnHungDisk(now)
 	for {
 		r.updateLeadership(now)
+		r.admitProposals(now)
 		r.appendProposals()
 		r.appendChanges(now)
 		r.handleReady(now)
@@ -443,6 +442,10 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 		r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, at)
 	}
 	r.turn.actions.HasMoreWork = r.ready.held == nil && r.rawNode.HasReady() || r.applicableCount() > 0
+	r.advanceWindow(now)
+	if r.canAdmit() || len(r.pendingReads.confirmedQueries) > 0 {
+		r.turn.actions.HasMoreWork = true
+	}
 	out := r.turn.actions
 	r.turn.actions = ReplicaActions{}
 	return &out
@@ -571,6 +574,7 @@ func (r *Replica) proposeToRaft(all []Proposal) (taken bool) {
 	for i, p := range all {
 		// raft has set Index and Term in entries.
 		r.pendingProposals.trackProposal(r.turn.startedAt, entries[i].Index, entries[i].Term, p.Done)
+		r.admission.noteAppended(entries[i].Index, &p)
 	}
 	return true
 }
@@ -821,13 +825,16 @@ func (r *Replica) CommitIndex() uint64 { return r.rawNode.BasicStatus().Commit }
 func (r *Replica) LastContact() time.Duration { return r.contacts.last }
 
 // QueuedProposalCount returns how many proposals wait to be appended.
-func (r *Replica) QueuedProposalCount() int { return len(r.pendingProposals.queued) }
+func (r *Replica) QueuedProposalCount() int {
+	return len(r.admission.waiting) + len(r.pendingProposals.queued)
+}
 
 // Stop fails all requests that wait. No turn may follow.
 func (r *Replica) Stop(now time.Duration) {
 	if r.leadership.leadingTerm != 0 {
 		r.stepDown(now)
 	}
+	r.passWaiting(len(r.admission.waiting))
 	failProposals(r.pendingProposals.queued, ErrStopped)
 	r.pendingProposals.queued = nil
 	r.refuseChanges(ErrStopped)
