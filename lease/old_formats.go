@@ -141,6 +141,8 @@ const (
 	oldCountedLaneCopies oldRule = 6
 	// oldNoReserve: a full group refuses its small namespaces too.
 	oldNoReserve oldRule = 6
+	// oldRefusalsFillLanes: the outcomes of refused operations can take the whole budget of lanes.
+	oldRefusalsFillLanes oldRule = 6
 	// oldTicketsSurviveReset: a group that replaces a lost one accepts the tickets of the lost one.
 	oldTicketsSurviveReset oldRule = 6
 	// oldRegainedIsTakenBack: a grant can be taken back although it has removed its lock from the lost ones.
