@@ -103,6 +103,8 @@ type watchdog struct {
 func (w *watchdog) killIfDue(remaining time.Duration) (pause time.Duration, isKilled bool) {
 	if remaining <= 0 {
 		w.kill()
+		// The supervisor was killed too, possibly before it could report the loss.
+		w.report("the lock is lost, so the command was killed")
 		return 0, true
 	}
 	return min(remaining, checkInterval), false

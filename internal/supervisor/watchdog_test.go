@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -9,7 +10,9 @@ import (
 
 // If the supervisor stands still, only the watchdog stops the command before another client gets the lock (S1).
 func TestWatchdogKillsWhenThePermissionIsOver(t *testing.T) {
-	d, err := startDescendants(exec.Command("sleep", "600"), func(text string) { t.Error(text) }, func(bool) {})
+	var reports []string
+	report := func(text string) { reports = append(reports, text) }
+	d, err := startDescendants(exec.Command("sleep", "600"), report, func(bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,6 +28,9 @@ func TestWatchdogKillsWhenThePermissionIsOver(t *testing.T) {
 	}
 	if _, isKilled := w.killIfDue(0); !isKilled {
 		t.Fatal("the command outlives its permission")
+	}
+	if len(reports) != 1 || !strings.Contains(reports[0], "the lock is lost") {
+		t.Errorf("reports: %q, want one that names the loss", reports)
 	}
 	select {
 	case status := <-d.ended:
