@@ -178,14 +178,24 @@ func (c *cluster) awaitFormat(format int64) {
 func (c *cluster) backup(binary string) string {
 	c.t.Helper()
 	n, path := c.running()[0], filepath.Join(c.t.TempDir(), "backup.zip")
-	cmd := exec.Command(binary, "cluster", "backup", path)
-	cmd.Env = append(os.Environ(), "LOCKD_ADDR="+n.URL)
+	env := append(os.Environ(), "LOCKD_ADDR="+n.URL)
 	if c.isSecured {
-		cmd.Env = append(cmd.Env, "LOCKD_TOKEN="+c.adminToken, "LOCKD_CACERT="+filepath.Join(n.DataDir, "ca.pem"))
+		env = append(env, "LOCKD_TOKEN="+c.adminToken, "LOCKD_CACERT="+filepath.Join(n.DataDir, "ca.pem"))
 	}
-	if output, err := cmd.CombinedOutput(); err != nil {
-		c.t.Fatalf("%s: %v\n%s", cmd, err, output)
-	}
+	proc.Eventually(c.t, patience, "a backup is complete", func() bool {
+		cmd := exec.Command(binary, "cluster", "backup", path)
+		cmd.Env = env
+		output, err := cmd.CombinedOutput()
+		if err == nil {
+			return true
+		}
+		// Earlier releases give up if a leader changes, which their own balancing can cause.
+		if binary == proc.BuildBinary(c.t) || !strings.Contains(string(output), "try again") {
+			c.t.Fatalf("%s: %v\n%s", cmd, err, output)
+		}
+		c.t.Logf("%s: %s", cmd, output)
+		return false
+	})
 	return path
 }
 
