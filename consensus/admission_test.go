@@ -90,14 +90,14 @@ func TestR35OwnProposalsPassTheQueue(t *testing.T) {
 }
 
 func TestR35QueueEndsWithTheLeadership(t *testing.T) {
-	n, leader := newBoundedNet(t)
+	n, _ := newBoundedNet(t)
 	outcomes := n.proposeAll("a", "b", "c", "d", "e")
 	n.deliver()
 	n.elect(2)
 	for _, o := range outcomes[2:] {
 		o.wantNotLeader(t, "a proposal in the queue of a deposed leader")
 	}
-	n, leader = newBoundedNet(t)
+	n, leader := newBoundedNet(t)
 	last := n.proposeAll("a", "b", "c")[2]
 	leader.r.Stop(n.now)
 	if !errors.Is(last.err, ErrStopped) {
