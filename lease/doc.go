@@ -70,4 +70,6 @@
 //
 // All methods of State must be called by one goroutine. Any goroutine may encode a
 // Snapshot while Apply runs.
+//
+// Reads are in view.go, the encoding of the state in snapshot.go, and its invariants in state_check.go.
 package lease

@@ -8,8 +8,9 @@ package lease
 // This file lists every rule that has changed. To read the current rules, take each call of followsOldRule as false.
 // Code that only old logs or old nodes reach is in the other files named old_*.go.
 //
-// To change what an entry does, name the released behaviour here, and add a log that fails without the rule. Nothing
-// else in the package may branch on a format.
+// To change what an entry does, name the released behaviour here, with the last released format as its value. Raise
+// Format if it is released. Then add a log that fails without the rule (docs/design/testing-releases.md). Nothing else
+// in the package may branch on a format.
 
 // firstFormat is the format of a group until a command names another one. Version 0.1.0 named none.
 const firstFormat = 1
