@@ -20,7 +20,7 @@ const (
 // A linearizable query waits until all committed entries are applied, and a heartbeat travels behind the appends. An
 // entry cannot be refused or overtaken once it is in the log. So clients' proposals enter the log only through a
 // window, and the rest wait here, in order, where a refusal still means "certainly not done" (R20). The state
-// machine's own proposals do not wait, because a keepalive can depend on one (R25).
+// machine's own proposals do not wait, because a keepalive can depend on one (R25). The policy names the exceptions.
 type admission struct {
 	policy      *overload.Policy // nil: no proposal waits
 	waiting     []waitingProposal
@@ -58,13 +58,28 @@ func newAdmission(sm StateMachine) admission {
 
 func (r *Replica) queueProposals(proposals []Proposal) {
 	a := &r.admission
-	if a.policy == nil {
-		r.pendingProposals.queued = append(r.pendingProposals.queued, proposals...)
-		return
-	}
 	for _, p := range proposals {
-		a.waiting = append(a.waiting, waitingProposal{Proposal: p, queuedAt: a.clock.Now()})
+		if a.mustWait(&p) {
+			a.waiting = append(a.waiting, waitingProposal{Proposal: p, queuedAt: a.clock.Now()})
+		} else {
+			r.pendingProposals.queued = append(r.pendingProposals.queued, p)
+		}
 	}
+}
+
+func (a *admission) mustWait(p *Proposal) bool {
+	if a.policy == nil {
+		return false
+	}
+	if len(a.waiting) > 0 {
+		switch a.policy.Precedence(p.Data) {
+		case overload.Passes:
+			return false
+		case overload.Waits:
+			return true
+		}
+	}
+	return !p.fromStateMachine
 }
 
 // canAdmit reports whether the window has room for a waiting proposal, and appendProposals would take it.

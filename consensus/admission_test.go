@@ -21,6 +21,9 @@ func newBoundedNet(t *testing.T) (*testNet, *testNode) {
 	leader.r.admission.policy = &overload.Policy{
 		WindowBytes: 2, MaxAge: 150 * time.Millisecond,
 		IsUrgent: func(query any) bool { return query == "keepalive" },
+		Precedence: func(data []byte) overload.Precedence {
+			return map[string]overload.Precedence{"move": overload.Passes, "forget": overload.Waits}[string(data)]
+		},
 		Examine: func(data []byte) overload.Request {
 			return overload.Request{Keys: []string{string(data)}, Shed: func() ([]byte, func(any) any) {
 				if strings.HasPrefix(string(data), "new") && !slices.Contains(leader.sm.list, string(data)) {
@@ -85,6 +88,19 @@ func TestR35OwnProposalsPassTheQueue(t *testing.T) {
 	n.commitWindow(0)
 	n.commitWindow(0)
 	if want := []string{"a", "b", "own", "c"}; !slices.Equal(leader.sm.list, want) {
+		t.Errorf("applied %q, want %q", leader.sm.list, want)
+	}
+}
+
+func TestR35MovesPassAndExpiriesOfKeysWait(t *testing.T) {
+	n, leader := newBoundedNet(t)
+	n.proposeAll("a", "b", "retry", "move")
+	leader.sm.proposes = []Proposal{{Data: []byte("forget"), Done: new(outcome).set}}
+	n.turn(1, nil)
+	for range 3 {
+		n.commitWindow(0)
+	}
+	if want := []string{"a", "b", "move", "retry", "forget"}; !slices.Equal(leader.sm.list, want) {
 		t.Errorf("applied %q, want %q", leader.sm.list, want)
 	}
 }

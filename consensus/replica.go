@@ -433,7 +433,7 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 		for i := range proposals {
 			proposals[i].fromStateMachine = true
 		}
-		r.pendingProposals.queued = append(r.pendingProposals.queued, proposals...)
+		r.queueProposals(proposals)
 	}
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)

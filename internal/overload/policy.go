@@ -19,7 +19,21 @@ type Policy struct {
 	Examine func(data []byte) Request
 	// IsUrgent reports whether a query precedes all others. Any goroutine may call it.
 	IsUrgent func(query any) bool
+	// Precedence classifies a proposal. It is called for each one while others wait, so it must be cheap.
+	Precedence func(data []byte) Precedence
 }
+
+// Precedence says whether a proposal passes those that wait for the window.
+type Precedence int
+
+const (
+	// ByOrigin passes if the state machine has proposed it.
+	ByOrigin Precedence = iota
+	// Passes is for work that renewals wait for.
+	Passes
+	// Waits is for ending something that a retry in the queue has arrived in time to find.
+	Waits
+)
 
 // Request is a decoded proposal.
 type Request struct {

@@ -19,7 +19,9 @@ const (
 
 // OverloadPolicy tells the replica which requests go first, and which it may refuse (R35).
 func (s *Shard) OverloadPolicy() *overload.Policy {
-	return &overload.Policy{WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal}
+	return &overload.Policy{
+		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
+	}
 }
 
 func isRenewal(query any) bool {
