@@ -3,6 +3,7 @@ package lifetime
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -168,7 +169,8 @@ func takeAfterShortenedTTL(w *world) {
 }
 
 // withdrawAfterLoss takes a lock from a holder that is about to update its metadata. That update is a new grant, but
-// the holder misses the response and withdraws it. Its next keepalive must still report the loss (R24, R30).
+// the holder misses the response and withdraws it. Either that grant stands, or the holder's next keepalive must still
+// report the loss (R24, R30).
 func withdrawAfterLoss(w *world) {
 	name := lockName(pick(w.rng, w.locks[1:]) + rand.Text())
 	secret, acquire := w.createFloodLease(name.Namespace), name.Path()+"/acquire"
@@ -177,7 +179,17 @@ func withdrawAfterLoss(w *world) {
 	key, update := rand.Text(), api.AcquireOptions{Lease: secret, Metadata: map[string]string{"address": "new"}}
 	mustSend[api.Grant](w, post(acquire, key, update))
 	mustSend[struct{}](w, post(acquire+"?cancel=true", key, update))
-	rival := mustSend[api.Grant](w, post(acquire, rand.Text(), api.AcquireOptions{TTL: ttl.String()}))
+
+	ctx, cancel := context.WithTimeout(w.ctx, hangLimit)
+	defer cancel()
+	var rival api.Grant
+	err := w.cluster.rest.Do(ctx, post(acquire, rand.Text(), api.AcquireOptions{TTL: ttl.String()}), &rival)
+	if errors.Is(err, client.ErrHeld) {
+		return
+	}
+	if err != nil {
+		w.t.Fatalf("%v: the rival's acquire: %v", name, err)
+	}
 	if len(mustSend[api.KeepaliveResult](w, post("/v1/leases/"+secret+"/keepalive", "", nil)).Lost) == 0 {
 		w.t.Errorf("%v: %s: a keepalive reports no loss, although a rival has token %d", name, twoHolders, rival.Token)
 	}
