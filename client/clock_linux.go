@@ -11,12 +11,16 @@ const clockBoottime = 7
 
 // newClock returns a clock that runs while the machine sleeps: a lease expires meanwhile.
 func newClock() func() time.Duration {
-	if _, errno := readBoottime(); errno != 0 { // a sandbox may forbid the call, and does so always
+	origin, errno := readBoottime()
+	if errno != 0 { // a sandbox may forbid the call, and does so always
 		return newTimeOfDayClock().read
 	}
+	start := time.Now()
 	return newCachedClock(func() time.Duration {
 		now, _ := readBoottime()
-		return now
+		// Go's clock is ahead only under testing/synctest. There, a client that ignored it would neither renew its
+		// locks nor notice their loss.
+		return max(now, origin+time.Since(start))
 	}).read
 }
 

@@ -2,6 +2,7 @@ package client
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -58,4 +59,16 @@ func TestCachedClock(t *testing.T) {
 			t.Errorf("%s: %v with %d readings, want %v with %d", step.what, got, readings, now.exact, step.wantReadings)
 		}
 	}
+}
+
+// Tests of programs that use the client can run in virtual time.
+func TestClockFollowsVirtualTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		read := newClock()
+		before := read()
+		time.Sleep(time.Hour)
+		if passed := read() - before; passed < 59*time.Minute {
+			t.Errorf("%v have passed, want an hour", passed)
+		}
+	})
 }
