@@ -68,7 +68,7 @@ func (r *Replica) queueProposals(proposals []Proposal) {
 }
 
 func (a *admission) mustWait(p *Proposal) bool {
-	if a.policy == nil {
+	if a.policy == nil || len(p.Data) == 0 {
 		return false
 	}
 	if len(a.waiting) > 0 {
@@ -136,7 +136,7 @@ func (r *Replica) advanceWindow(now time.Duration) {
 }
 
 func (a *admission) noteAppended(index uint64, p *Proposal) {
-	if a.policy != nil && !p.fromStateMachine {
+	if a.policy != nil && !p.fromStateMachine && len(p.Data) > 0 {
 		a.window = append(a.window, windowEntry{index: index, data: p.Data})
 		a.windowBytes += a.sizeOf(p.Data)
 	}

@@ -11,7 +11,7 @@ type proposalScreener interface {
 // screenProposal returns the state machine's refusal of a proposal, or nil.
 func (r *Replica) screenProposal(p Proposal) (refusal any) {
 	screener, ok := r.stateMachine.(proposalScreener)
-	if !ok || p.fromStateMachine {
+	if !ok || p.fromStateMachine || len(p.Data) == 0 {
 		return nil
 	}
 	return screener.ScreenProposal(p.Data)

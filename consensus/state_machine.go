@@ -28,6 +28,7 @@ type Entry struct {
 
 // Proposal is data to append to a group's log.
 type Proposal struct {
+	// Data may be empty. The state machine does not see such a proposal, and its result is nil.
 	Data []byte
 	// RequiredTerm, if not 0, is the only term in which the proposal may be appended.
 	RequiredTerm uint64

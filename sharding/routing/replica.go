@@ -40,7 +40,7 @@ func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {
 			return
 		}
 		applied := &shardpb.SystemApplied{}
-		if err := TransferLeadership(g, consensus.NodeID(q.Node)); err != nil {
+		if err := transferIfDisksWork(g, consensus.NodeID(q.Node)); err != nil {
 			applied.Refused = err.Error()
 		}
 		done(applied, nil)
@@ -116,6 +116,29 @@ func TransferLeadership(g GroupClient, to consensus.NodeID) error {
 	}
 	c := &ReplicaCall{Answered: func(proto.Message, error) { _ = g.TransferLeader(to) }} // the node may have become unable meanwhile
 	g.Query(CheckpointQuery{}, c.Applied)
+	return nil
+}
+
+// maxWriteForTransfer is the longest that a write may take before a transfer. The transfer needs three more writes in
+// a row, during which no lease is renewed, and a holder with a TTL of 10 s has little more than 6 s to spare.
+const maxWriteForTransfer = 2 * time.Second
+
+// transferIfDisksWork is TransferLeadership for a transfer that can wait. It begins with an empty entry, because an
+// idle group does not notice that its disks hang. A leader renews leases without its disk, but a successor needs writes
+// to be elected, and so does the renewal of a lease that has a checkpoint (R21). The caller retries if nothing happens.
+func transferIfDisksWork(g GroupClient, to consensus.NodeID) error {
+	if !consensus.CanTakeOver(g.Progress(), to) {
+		return consensus.ErrCannotTakeOver
+	}
+	g.PostTask(func(proposedAt time.Duration) {
+		g.Propose(consensus.Proposal{RequiredTerm: g.Status().Term, Done: func(_ any, err error) {
+			g.PostTask(func(now time.Duration) {
+				if err == nil && now-proposedAt <= maxWriteForTransfer {
+					_ = TransferLeadership(g, to) // the node may have become unable meanwhile
+				}
+			})
+		}})
+	})
 	return nil
 }
 

@@ -1,12 +1,14 @@
 package virtual
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"testing"
 	"time"
 
+	"lockd/client"
 	"lockd/sharding"
 )
 
@@ -50,5 +52,46 @@ func TestLeadersAreBalanced(t *testing.T) {
 		if led := chosen.ledGroups(); len(led) != groups+1 {
 			t.Errorf("the chosen node leads only %v", led)
 		}
+	})
+}
+
+// The leaders are uneven, and the time to balance them comes while no disk completes a write.
+func TestR21NoTransferWhileAllDisksHang(t *testing.T) {
+	const groups = 5
+	inBubble(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 3, func(c *sharding.Config) { c.Cluster.GroupCount = groups })
+		restarted := c.nodes[0]
+		restarted.crashProcess(false)
+		time.Sleep(2 * time.Second)
+		restarted.startProcess()
+		c.awaitReady(10 * time.Second)
+		user := c.newBalancedClient(func() *virtualNode { return restarted })
+		defer user.Close()
+		var locks []*client.Lock
+		for i := range 4 * groups {
+			lock, err := user.TryLock(t.Context(), client.Exclusive(fmt.Sprintf("team-%d/a", i)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			locks = append(locks, lock)
+		}
+		time.Sleep(6 * time.Second) // so that the transfers are due before the nodes count as down for their disks
+		if led := restarted.ledGroups(); len(led) > 0 {
+			t.Fatalf("the restarted node already leads %v: the test exercises nothing", led)
+		}
+
+		for _, n := range c.nodes {
+			n.disk.hangSyncs()
+		}
+		time.Sleep(2 * user.TTL)
+		for _, n := range c.nodes {
+			n.disk.resumeSyncs()
+		}
+		for _, lock := range locks {
+			if err := context.Cause(lock.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+		c.awaitCondition(20*time.Second, "balance afterwards", func() bool { return len(restarted.ledGroups()) == 2 })
 	})
 }

@@ -111,7 +111,6 @@ func TestR39OtherFailuresCloseNothing(t *testing.T) {
 
 func testClosesNothing(t *testing.T, fault func(c *virtualCluster, leader, entry, third *virtualNode)) {
 	c := newConfiguredCluster(t, 1, 5, func(c *sharding.Config) { c.Cluster.ReplicationFactor = 3 })
-	time.Sleep(25 * time.Second) // balancing ends: a hand-over while all disks hang leaves a group without a leader
 	leader, _ := c.awaitLeader("jobs")
 	followers := slices.DeleteFunc(c.otherNodes(leader), func(n *virtualNode) bool { return !n.hosts("jobs") })
 	entry, third := followers[0], followers[1]
