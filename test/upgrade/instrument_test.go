@@ -4,12 +4,15 @@ package upgrade
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"lockd/internal/testing/soak"
 )
 
 // A groupKind is a package with a replicated state machine.
@@ -78,7 +81,9 @@ func instrument(t *testing.T, k groupKind) instrumentedTests {
 func (i instrumentedTests) command(t *testing.T, variable string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), i.binary, args...)
 	cmd.Dir = inRepository(t, i.dir)
-	cmd.Env = append(cmd.Environ(), variable)
+	// In the soak, property tests get its seed but keep their small size. Each captured entry is applied twice for each
+	// release, with a hash of the whole state.
+	cmd.Env = append(cmd.Environ(), variable, "SOAK_SEED=", fmt.Sprint("RAPID_SEED=", soak.Seed(1)))
 	return cmd
 }
 
