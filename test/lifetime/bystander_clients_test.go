@@ -11,8 +11,15 @@ import (
 	"lockd/internal/testing/adapter"
 )
 
-// createPatientUsers returns a user with bystanderTTL for each client and route. Each can hold several locks at a time.
-func (w *world) createPatientUsers() (users []user) {
+// A patientUser is the client of bystanders. It can hold several locks at a time.
+type patientUser struct {
+	user
+	ttl time.Duration
+}
+
+// createPatientUsers returns a user with bystanderTTL for each client and route, and enough users with longTTL that
+// some connection of theirs goes through the Service to each node.
+func (w *world) createPatientUsers() (users []patientUser) {
 	for _, r := range []route{{"direct", w.cluster.addrs(restPort)}, w.haproxy.rest, w.haproxy.service} {
 		var env []string
 		if len(r.addrs) == 1 {
@@ -23,17 +30,20 @@ func (w *world) createPatientUsers() (users []user) {
 				CommandLine: c.CommandLine(w.t), Addrs: r.addrs, Owner: "bystander/" + string(c) + "/" + r.name,
 				TTL: bystanderTTL, Env: env, Stderr: w.log.Writer(),
 			})
-			users = append(users, program{w, c, r, process}.user())
+			users = append(users, patientUser{program{w, c, r, process}.user(), bystanderTTL})
 		}
-		users = append(users, w.patientLeaseUser(r))
+		users = append(users, w.patientLeaseUser(r, bystanderTTL))
+	}
+	for range w.cluster.Nodes {
+		users = append(users, w.patientLeaseUser(w.haproxy.service, longTTL))
 	}
 	return users
 }
 
-func (w *world) patientLeaseUser(r route) user {
+func (w *world) patientLeaseUser(r route, ttl time.Duration) patientUser {
 	rest := client.New(r.addrs...) // with connections of its own
-	return user{leaseKind, r.name, func(ctx context.Context, locks []string) (grant, error) {
-		l, err := createLease(ctx, rest, r, lockName(locks[0]).Namespace, bystanderTTL)
+	take := func(ctx context.Context, locks []string) (grant, error) {
+		l, err := createLease(ctx, rest, r, lockName(locks[0]).Namespace, ttl)
 		if err != nil {
 			return grant{}, err
 		}
@@ -44,21 +54,22 @@ func (w *world) patientLeaseUser(r route) user {
 			return grant{}, err // the lease expires
 		}
 		var renewer sync.WaitGroup
-		renewer.Go(func() { w.renewOnTime(renewing, l, r) })
+		renewer.Go(func() { w.renewOnTime(renewing, l, r, ttl) })
 		return grant{tokens, l.isValid, func() error {
 			cancel()
 			renewer.Wait()
 			return l.delete(ctx)
 		}}, nil
-	}}
+	}
+	return patientUser{user{leaseKind, r.name, take}, ttl}
 }
 
 // renewOnTime follows docs/writing-a-client.md. Nothing else may send requests for the lease meanwhile.
-func (w *world) renewOnTime(ctx context.Context, l *lease, r route) {
+func (w *world) renewOnTime(ctx context.Context, l *lease, r route, ttl time.Duration) {
 	const retryPause = 200 * time.Millisecond
 	for next, failures := now(), 0; sleep(ctx, next-now()); {
-		next = now() + bystanderTTL/3
-		attempt, cancel := context.WithTimeout(ctx, bystanderTTL/6)
+		next = now() + ttl/3
+		attempt, cancel := context.WithTimeout(ctx, ttl/6)
 		err := l.renew(attempt, nil)
 		cancel()
 		if err != nil {
@@ -90,5 +101,8 @@ func (w *world) consulBystander(r route, tiedTo ...string) *bystander {
 			Key: lockName(locks[0]).Lock, SessionName: "bystander/consul/" + r.name, MonitorRetries: 1,
 		})
 	}
-	return &bystander{user: user{consulKind, r.name, take}, position: position{lockName(consulLock).Namespace, tiedTo}}
+	return &bystander{
+		patientUser: patientUser{user{consulKind, r.name, take}, bystanderTTL},
+		position:    position{lockName(consulLock).Namespace, tiedTo},
+	}
 }

@@ -14,7 +14,7 @@ const bystanderInterval = noticeTime / 4
 
 // A bystander holds a lock that nobody else wants, and does nothing wrong.
 type bystander struct {
-	user
+	patientUser
 	position
 	isHolding atomic.Bool
 }
@@ -32,7 +32,7 @@ func (w *world) startBystanders() {
 
 func (w *world) createBystanders(namespace string) (bystanders []*bystander) {
 	for _, u := range w.patientUsers {
-		bystanders = append(bystanders, &bystander{user: u, position: position{namespace: namespace}})
+		bystanders = append(bystanders, &bystander{patientUser: u, position: position{namespace: namespace}})
 	}
 	return bystanders
 }
@@ -83,7 +83,7 @@ func (w *world) standBy(ctx context.Context, b *bystander) {
 // keepLock takes a lock, and holds it until it is lost or ctx is cancelled. Each lock has a new name, because a lost
 // one may stay taken for a while.
 func (w *world) keepLock(ctx context.Context, b *bystander) (judged time.Duration) {
-	lock, t := b.namespace+"/bystander-"+rand.Text()[:8], tenure{asked: now()}
+	lock, t := b.namespace+"/bystander-"+rand.Text()[:8], tenure{asked: now(), ttl: b.ttl}
 	g, err := b.take(w.ctx, []string{lock})
 	if err != nil {
 		w.logf("bystander %s: take %s: %v", b.name(), lock, err)

@@ -10,6 +10,9 @@ import (
 const (
 	// bystanderTTL is the shortest TTL for which lockd promises no needless loss.
 	bystanderTTL = 10 * time.Second
+	// longTTL is the shortest TTL with which a client waits long enough for a keepalive to get the 503 of a node that is
+	// cut off. With bystanderTTL it gives up earlier, and so leaves the connection by itself.
+	longTTL = 18 * time.Second
 	// noticeTime is how long the test may take to notice that a client has given up its lock.
 	noticeTime = 2 * time.Second
 
@@ -107,22 +110,22 @@ func outagesOf(p position, states []damage) (outages []outage) {
 
 // lastLoss returns the latest time of a loss that the outage explains. A holder that outlives both the outage and the
 // TTL that it had at the start has renewed since.
-func (o outage) lastLoss() time.Duration {
+func (o outage) lastLoss(ttl time.Duration) time.Duration {
 	if o.until == forever {
 		return forever
 	}
-	return max(o.until, o.from+bystanderTTL) + noticeTime
+	return max(o.until, o.from+ttl) + noticeTime
 }
 
 // A tenure is the time from a grant to its loss or release.
-type tenure struct{ asked, from, until time.Duration }
+type tenure struct{ asked, from, until, ttl time.Duration }
 
 func (t tenure) suffered(o outage) bool { return t.asked <= o.until && o.from <= t.until }
 
 // excuseForLoss judges a tenure that has ended in a loss.
 func (t tenure) excuseForLoss(outages []outage) excuse {
 	for _, o := range outages {
-		if t.suffered(o) && t.until <= o.lastLoss() {
+		if t.suffered(o) && t.until <= o.lastLoss(t.ttl) {
 			return o.excuse
 		}
 	}
@@ -136,7 +139,7 @@ func (t tenure) judgedTime(outages []outage) (judged time.Duration) {
 	for _, o := range slices.SortedFunc(slices.Values(outages), byStart) {
 		if t.suffered(o) {
 			judged += max(o.from-next, 0)
-			next = max(next, o.lastLoss())
+			next = max(next, o.lastLoss(t.ttl))
 		}
 	}
 	return judged + max(t.until-next, 0)

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"time"
 
 	"lockd/api"
 	"lockd/internal/testing/proc"
@@ -22,7 +23,10 @@ func cutOffFollower(w *world) (end func()) {
 	c.isolate(slices.MaxFunc(followers, func(a, b *proc.Node) int {
 		return cmp.Compare(connections[a.Name], connections[b.Name])
 	}))
-	return c.heal
+	return func() {
+		time.Sleep(soak.Size(0, longTTL-bystanderTTL))
+		c.heal()
+	}
 }
 
 func breakOneLink(w *world) (end func()) {

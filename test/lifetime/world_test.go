@@ -44,7 +44,7 @@ type world struct {
 	users   []user
 	history history
 
-	patientUsers []user // the clients of bystanders
+	patientUsers []patientUser
 	bystanders   []*bystander
 	ledger       ledger
 }
