@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -59,32 +60,43 @@ func acceptPatience(maxConns int) time.Duration {
 	return min(time.Duration(maxConns-maxWaits(maxConns))*time.Millisecond, time.Second)
 }
 
-// roomPollInterval is how often a full listener looks for room.
-const roomPollInterval = time.Millisecond
+const (
+	// roomPollInterval is how often a full listener looks for room.
+	roomPollInterval = time.Millisecond
+	// maxRoomWait is how long a new connection waits for a request to complete. It outlasts an election.
+	maxRoomWait = 5 * time.Second
+)
 
 // limitedListener limits the number of open connections, because each needs memory, and the store ends the
 // process if it cannot open a file. At the limit, a new connection replaces the one that
-// has been idle for the longest time. If none is idle, the new connection is refused.
+// has been idle for the longest time. If none becomes idle, the new connection is refused.
 type limitedListener struct {
 	net.Listener
 	maxConns int
-	patience time.Duration  // see mustWaitForRoom
+	patience time.Duration  // see mustWaitForRoom; 0: new connections never wait
 	refusals zerolog.Logger // has one line in each interval
+	isClosed atomic.Bool
 
-	mu         sync.Mutex
-	openConns  int
-	admittedAt time.Time // of the newest connection
-	idleConns  list.List // *limitedConn values, the longest idle first
+	mu        sync.Mutex
+	openConns int
+	idleConns list.List // *limitedConn values, the longest idle first
 }
 
 // limitedConn counts as idle unless http.Server is answering a request on it, or it belongs
 // to another node.
+//
+// It also counts as idle while the request waits for the client: for the rest of its body, or for room to write the
+// response. Otherwise a few hundred broken clients would occupy the connections that are kept for renewals.
 type limitedConn struct {
 	net.Conn
 	listener    *limitedListener
 	closed      bool
-	sparedUntil time.Time     // zero once a request has arrived
+	sparedUntil time.Time     // zero between two requests
 	idleElement *list.Element // in listener.idleConns; nil while a request is answered
+
+	hasRequest      atomic.Bool // http.Server has read a header, and not yet completed the response
+	hasReadDeadline atomic.Bool
+	awaitsBody      atomic.Bool
 }
 
 // Accept implements net.Listener.
@@ -101,25 +113,31 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 	}
 }
 
+// Close implements net.Listener.
+func (l *limitedListener) Close() error {
+	l.isClosed.Store(true)
+	return l.Listener.Close()
+}
+
 // mustWaitForRoom reports whether a full listener should leave new connections in the kernel's backlog for a moment.
 // Accepting is much faster than serving. Without the wait, a burst of clients would close each other's connections
 // before their requests are read, or be refused while short requests complete, and renewals would be among them.
 // The caller holds l.mu.
-func (l *limitedListener) mustWaitForRoom() bool {
-	if l.openConns < l.maxConns {
+func (l *limitedListener) mustWaitForRoom(arrivedAt time.Time) bool {
+	if l.openConns < l.maxConns || l.patience == 0 || l.isClosed.Load() {
 		return false
 	}
 	if longest := l.idleConns.Front(); longest != nil {
 		return time.Now().Before(longest.Value.(*limitedConn).sparedUntil)
 	}
-	return time.Since(l.admittedAt) < l.patience
+	return time.Since(arrivedAt) < maxRoomWait
 }
 
 // admitConn returns nil if conn must be refused.
 func (l *limitedListener) admitConn(conn net.Conn) net.Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.mustWaitForRoom() {
+	for arrivedAt := time.Now(); l.mustWaitForRoom(arrivedAt); {
 		l.mu.Unlock()
 		time.Sleep(roomPollInterval)
 		l.mu.Lock()
@@ -136,8 +154,7 @@ func (l *limitedListener) admitConn(conn net.Conn) net.Conn {
 		c.Conn.Close()
 		l.noteClosed(c)
 	}
-	l.admittedAt = time.Now()
-	c := &limitedConn{Conn: conn, listener: l, sparedUntil: l.admittedAt.Add(l.patience)}
+	c := &limitedConn{Conn: conn, listener: l, sparedUntil: time.Now().Add(l.patience)}
 	c.idleElement = l.idleConns.PushBack(c)
 	l.openConns++
 	return c
@@ -175,7 +192,48 @@ func (l *limitedListener) trackConnState(conn net.Conn, state http.ConnState) {
 	c := conn.(*limitedConn)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	c.hasRequest.Store(state == http.StateActive)
+	c.awaitsBody.Store(false)
 	l.setConnIdle(c, state == http.StateNew || state == http.StateIdle)
+}
+
+// setAwaitsClient makes the connection of a request idle, or busy again. The client gets the listener's patience.
+func (c *limitedConn) setAwaitsClient(awaits bool) {
+	l := c.listener
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if awaits {
+		c.sparedUntil = time.Now().Add(l.patience)
+	}
+	l.setConnIdle(c, awaits)
+}
+
+// Read implements net.Conn. During a request, http.Server reads the body with a deadline. At the end of the body it
+// removes the deadline, and reads only to notice that the client leaves. The connection stays idle between two reads
+// of the body, so that a client gains nothing by sending single bytes.
+func (c *limitedConn) Read(b []byte) (int, error) {
+	if c.hasRequest.Load() && c.hasReadDeadline.Load() && !c.awaitsBody.Swap(true) {
+		c.setAwaitsClient(true)
+	}
+	return c.Conn.Read(b)
+}
+
+// SetReadDeadline implements net.Conn. See Read.
+func (c *limitedConn) SetReadDeadline(deadline time.Time) error {
+	c.hasReadDeadline.Store(!deadline.IsZero())
+	if deadline.IsZero() && c.awaitsBody.Swap(false) {
+		c.setAwaitsClient(false)
+	}
+	return c.Conn.SetReadDeadline(deadline)
+}
+
+// Write implements net.Conn.
+func (c *limitedConn) Write(b []byte) (int, error) {
+	if c.hasRequest.Load() && !c.awaitsBody.Load() {
+		c.setAwaitsClient(true)
+		defer c.setAwaitsClient(false)
+	}
+	return c.Conn.Write(b)
 }
 
 // KeepConnection implements transport.ConnectionKeeper. A connection that is kept does not
