@@ -39,7 +39,11 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	}
 	oneShot := op.OneShot != nil
 	hasKey := len(r.Header[idempotencyHeader]) > 0
-	x.waitsFor = waitTarget{namespace: locks[0].Namespace, lock: locks[0].Lock}
+	x.waitsFor = waitRequest{
+		target:     waitTarget{namespace: locks[0].Namespace, lock: locks[0].Lock},
+		hasKey:     hasKey,
+		mayOverlap: hasKey && time.Duration(t.Wait) >= minOverlappingWait,
+	}
 	ctx, done, err := s.waitContext(x, r, time.Duration(t.Wait), 0)
 	if err != nil {
 		return nil, err
@@ -47,6 +51,12 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	defer done()
 	granted, err := s.executeWithKey(ctx, x, r, &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: op}})
 	x.hasWaited = t.Wait > 0 && (err != nil || granted.WaitedMs > 0)
+	switch {
+	case errors.Is(err, errWaitRoomFull):
+		s.countFullWaitRoom()
+	case x.waitsFor.mayOverlap && hasTimedOut(err):
+		s.waitRoom.expectSuccessor(x.body.Len(), time.Duration(t.Wait))
+	}
 	lost := s.guard.LostAccess(ctx, &x.caller)
 	if err != nil {
 		return nil, cmp.Or(lost, err)
@@ -62,6 +72,11 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		return nil, lost
 	}
 	return g, nil
+}
+
+func hasTimedOut(err error) bool {
+	held, ok := errors.AsType[*lease.LockHeldError](err)
+	return ok && !held.Cancelled
 }
 
 func (s *Server) executeWithKey(ctx context.Context, x *requestContext, r *http.Request, cmd *leasepb.Command) (*leasepb.Result, error) {
@@ -94,11 +109,11 @@ const minKeyedWait = time.Second
 // after the client closed its side of the connection, or when its caller loses the right to
 // the request: see guard.LostAccess. It returns an error if too many requests of the caller wait.
 func (s *Server) connectedContext(x *requestContext, r *http.Request, grace time.Duration, isStream bool) (ctx context.Context, done func(), err error) {
-	endWait, err := s.beginWait(x)
+	ctx, endWait, err := s.beginWait(r.Context(), x)
 	if err != nil {
 		return nil, nil, err
 	}
-	ctx, end := context.WithCancelCause(r.Context())
+	ctx, end := context.WithCancelCause(ctx)
 	cancel := func() { end(nil) }
 	unhookDraining := context.AfterFunc(s.servingContext, cancel)
 	earliestEnd := time.Now()

@@ -23,7 +23,7 @@ type requestContext struct {
 	requestID    string // X-Request-Id
 	matchedRoute *route // nil until a route has matched, and after the metrics are reported
 	pathVars     pathVars
-	waitsFor     waitTarget // the first lock of an acquire
+	waitsFor     waitRequest // set by an acquire
 	// namespace is the only one that the request is about, if a leader decides the request.
 	namespace string
 	caller    guard.Caller
@@ -54,7 +54,7 @@ func (x *requestContext) beginRequest(s *Server, w http.ResponseWriter, r *http.
 	x.ResponseWriter, x.server = w, s
 	x.clientContext, x.clientAddress = r.Context(), r.RemoteAddr
 	x.startedAt = time.Now()
-	x.waitsFor = waitTarget{}
+	x.waitsFor = waitRequest{}
 	x.body.Reset()
 	x.matchedRoute, x.namespace, x.statusCode, x.clientGone, x.hasWaited = nil, "", 0, false, false
 	x.caller.Reset()

@@ -212,7 +212,8 @@ func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
 	if err := rt.checkCaller(x, r); err != nil {
 		return err
 	}
-	if rt.needs == access.Read || rt.needs == access.Lock {
+	// A withdrawal is as free as a release: if it were refused, the lock could be granted to a client that has left.
+	if rt.needs == access.Read || rt.needs == access.Lock && !isWithdrawal(r) {
 		if err := x.server.guard.CountRequest(&x.caller.Caller); err != nil {
 			return err
 		}

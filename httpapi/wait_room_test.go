@@ -12,7 +12,7 @@ func TestCrowdLeavesPlacesToOtherLocks(t *testing.T) {
 		t.Helper()
 		before := len(leaves)
 		for i := range 1000 {
-			if leave, ok := w.enter(target(fmt.Sprint(i)), bodyBytes); ok {
+			if leave, _, ok := w.enter(waitRequest{target: target(fmt.Sprint(i))}, bodyBytes); ok {
 				leaves = append(leaves, leave)
 			}
 		}
@@ -21,7 +21,7 @@ func TestCrowdLeavesPlacesToOtherLocks(t *testing.T) {
 		}
 	}
 	hot := func(string) waitTarget { return waitTarget{"jobs", "hot"} }
-	fill("one lock", 20, 704, hot)
+	fill("one lock", 20, 604, hot)
 	fill("other locks of its namespace", 20, 21, func(name string) waitTarget { return waitTarget{"jobs", name} })
 	fill("other namespaces", 20, 75, func(name string) waitTarget { return waitTarget{name, "x"} })
 	for _, leave := range leaves {
@@ -30,5 +30,5 @@ func TestCrowdLeavesPlacesToOtherLocks(t *testing.T) {
 	if w.usedCommon != 0 || w.usedReserved != 0 || len(w.byLock) != 0 || len(w.byNamespace) != 0 {
 		t.Errorf("after all have left: %+v", w)
 	}
-	fill("large bodies", 64<<10, 140, hot)
+	fill("large bodies", 64<<10, 120, hot)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"lockd/internal/overload"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/ring"
@@ -17,6 +18,9 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	topology, err := r.awaitTopology(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, topology, cmd) {
+		return nil, refusal
 	}
 	if err := r.countTTL(ctx, newTTL(cmd)); err != nil {
 		return nil, err

@@ -87,6 +87,17 @@ func (s *Shard) shed(cmd *leasepb.Command, data []byte) (rest []byte, complete f
 	}
 }
 
+// checkNewWork answers a node that has room only for further requests of queued waits.
+func (s *Shard) checkNewWork(q *shardpb.NewWorkQuery) queryReply {
+	if !s.State.OwnsHash(q.Hash) {
+		return queryReply{err: lease.ErrWrongGroup}
+	}
+	if q.Command.GetAcquire() == nil || s.State.NewWork(q.Command)[0] {
+		return queryReply{message: &leasepb.Result{Code: leasepb.Code_UNAVAILABLE}}
+	}
+	return queryReply{message: &leasepb.Result{Code: leasepb.Code_OK}}
+}
+
 // withShedOutcomes returns the outcomes of a whole batch, given those of its applied operations.
 func withShedOutcomes(applied []*leasepb.BatchOutcome, isShed []bool) []*leasepb.BatchOutcome {
 	refusal := &leasepb.BatchOutcome{Code: leasepb.Code_UNAVAILABLE, Detail: "overloaded"}
