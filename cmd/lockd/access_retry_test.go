@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -44,11 +45,15 @@ func (c accessClient) send(want int, key, method, path, body string) string {
 	return string(text)
 }
 
+// lastUse is the only part of a response that can change without a request: nodes report it in the background.
+var lastUse = regexp.MustCompile(`,"last_used_at":"[^"]*"`)
+
 // sendTwice is send with a retry, which must get the same response.
 func (c accessClient) sendTwice(want int, key, method, path, body string) string {
 	c.t.Helper()
 	first := c.send(want, key, method, path, body)
-	if retry := c.send(want, key, method, path, body); retry != first {
+	retry := c.send(want, key, method, path, body)
+	if lastUse.ReplaceAllString(retry, "") != lastUse.ReplaceAllString(first, "") {
 		c.t.Errorf("%s %s: the retry gets %s, and the first attempt got %s", method, path, retry, first)
 	}
 	return first
