@@ -74,8 +74,17 @@ install_tools() {
     apt-get update -qq || return 1
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null || return 1
   fi
+  bypass_python_shim || return 1
   unpack_node_types || return 1
   unpack_package python3-consul2 # tooz needs it, but it conflicts with python3-consul
+}
+
+# bypass_python_shim puts Python itself on the PATH. The tests start it very often, and the shim of a version manager can
+# take ten times as long.
+bypass_python_shim() {
+  local python
+  python=$(python3 -c 'import sys; print(sys.executable)') || return 1
+  [ "$python" = "$(command -v python3)" ] || PATH=$(dirname "$python"):$PATH
 }
 
 # unpack_package puts the files of a Debian package under /opt/PACKAGE, unless they are there.
