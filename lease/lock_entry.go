@@ -91,7 +91,8 @@ func (s *State) lockEntriesOf(id ID, namespace string) iter.Seq[*lockEntry] {
 	return func(yield func(*lockEntry) bool) {
 		key := &s.scratch.lookupKeys.lockEntry
 		key.lease, key.lock = id, lockName{namespace: namespace}
-		s.derived.lockEntries.Ascend(key, func(p *lockEntry) bool { return p.isOf(id, namespace) && yield(p) })
+		visit := func(p *lockEntry) bool { return p.isOf(id, namespace) && yield(p) }
+		s.derived.lockEntries.AscendHint(key, visit, &s.scratch.hints.lockEntry)
 	}
 }
 

@@ -20,6 +20,7 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 	s.raiseIndexes()
 	s.invalidateAllTickets() // the home groups may have unlisted namespaces without a removal in this group
 	s.activeRanges = s.activeRanges.withRanges(in.activeRanges)
+	s.reserveTimers(in.leases.Len() + in.derived.lockDelays.Len() + in.derived.waiterCount + in.keyRecords.Len())
 	for timer := range in.Timers {
 		if timer.ID.Kind != TimerLane && timer.ID.Kind != TimerIdempotencyKey { // these start below
 			s.startTimer(timer)
@@ -78,8 +79,13 @@ func (u *moveMerge) mergeLocks() {
 			added.generation = s.generation
 			l = &added
 		}
-		s.locks.Set(l)
+		s.locks.SetHint(l, &s.scratch.hints.lock)
 		s.indexLock(l, indexed)
+	}
+	for p := range in.derived.lockEntries.Scan {
+		if !p.isWaiting() {
+			s.indexLockEntry(p, indexed)
+		}
 	}
 	s.derived.waiterCount += in.derived.waiterCount
 	s.derived.recordBytes += in.derived.recordBytes
@@ -156,7 +162,7 @@ func (u *moveMerge) mergeLeases() {
 }
 
 func (u *moveMerge) mergeHomeLease(l *lease) {
-	u.groupState.leases.Set(l)
+	u.groupState.leases.SetHint(l, &u.groupState.scratch.hints.lease)
 	u.groupState.indexLease(l, indexed)
 	for f := range l.remoteNamespaces.all {
 		if u.groupState.ownsNamespace(f.namespace) {

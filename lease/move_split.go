@@ -18,6 +18,9 @@ import (
 
 // freezeRanges moves all records in the ranges of a move into an exported range. Its cost
 // depends on the size of the ranges, not on that of the group.
+//
+// The whole group waits for it, so it visits each tree in that tree's order. Locks are ordered by name and their
+// entries by lease: moving both together would miss the processor's caches at every entry.
 func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	s.scratch.hasNoBudget = true
 	s.endWorkAcrossSplit(m)
@@ -28,6 +31,7 @@ func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	c := &moveSplit{stayingState: s, movingState: New(), rangeMove: m, decisionNumber: s.nextNumber()}
 	s.generation++ // from now on, another goroutine may encode the records that move
 	c.movingState.format, c.movingState.activeRanges = s.format, m.ranges
+	c.moveLockEntries()
 	c.moveNamespaces()
 	c.moveHomeLeases()
 	c.createRemoteLeases()
@@ -138,6 +142,31 @@ type moveSplit struct {
 	remoteLeaseIDs            []ID   // leases with locks in the ranges and their home outside
 }
 
+// moveLockEntries moves the index of the holders and queue entries of the locks in the ranges.
+func (c *moveSplit) moveLockEntries() {
+	from, to := c.stayingState, c.movingState
+	firstAt := func(hash uint64) *lockEntry { return &lockEntry{lease: smallestLeaseID(hash)} }
+	homeOf := func(p *lockEntry) uint64 { return p.lease.HomeHash() }
+	var entries []*lockEntry
+	for p := range itemsIn(from.derived.lockEntries, c.ranges, firstAt, homeOf) {
+		if !p.isGuest() {
+			entries = append(entries, p)
+		}
+	}
+	for n := range from.namespacesByHash(c.ranges) {
+		for p := range itemsFrom(from.derived.guestEntries, &lockEntry{lock: lockName{namespace: n.name}}) {
+			if p.lock.namespace != n.name {
+				break
+			}
+			entries = append(entries, p)
+		}
+	}
+	for _, p := range entries {
+		from.indexLockEntry(p, unindexed)
+		to.indexLockEntry(p, indexed)
+	}
+}
+
 func (c *moveSplit) moveNamespaces() {
 	for _, n := range c.stayingState.namespacesIn(c.ranges) {
 		c.stayingState.derived.namespaces.Delete(n)
@@ -154,8 +183,8 @@ func (c *moveSplit) moveNamespaces() {
 
 func (c *moveSplit) moveLock(l *lockRecord) {
 	from, to := c.stayingState, c.movingState
-	from.locks.Delete(l)
-	to.locks.Set(l)
+	from.locks.DeleteHint(l, &from.scratch.hints.lock)
+	to.locks.Load(l)
 	from.indexLock(l, unindexed)
 	to.indexLock(l, indexed)
 	for p := range l.allEntries {
@@ -198,13 +227,16 @@ func (c *moveSplit) redirectAttempt(lease ID, a AttemptID) {
 // stay keeps a remote lease here.
 func (c *moveSplit) moveHomeLeases() {
 	from, to := c.stayingState, c.movingState
-	for _, l := range from.leasesIn(c.ranges) {
-		from.leases.Delete(l)
+	leases := from.leasesIn(c.ranges)
+	from.reserveTimers(len(leases))
+	for _, l := range leases {
+		from.leases.DeleteHint(l, &from.scratch.hints.lease)
 		from.indexLease(l, unindexed)
 		if l.ttlStarted {
 			from.stopTimer(l.expiryTimer())
 		}
-		if stays, namespaces := newRemoteLeaseStub(from, l.id); stays.uses.total() > 0 {
+		if from.countUses(l.id).total() > 0 {
+			stays, namespaces := newRemoteLeaseStub(from, l.id)
 			moved := *l
 			moved.uses = moved.uses.minus(stays.uses)
 			moved.remoteNamespaces = moved.remoteNamespaces.withNumber(c.decisionNumber, namespaces...)
@@ -214,7 +246,7 @@ func (c *moveSplit) moveHomeLeases() {
 			from.leases.Set(stays)
 			from.indexLease(stays, indexed)
 		}
-		to.leases.Set(l)
+		to.leases.Load(l)
 		to.indexLease(l, indexed)
 	}
 }

@@ -94,6 +94,7 @@ func (c *snapshotCodec) deriveState(s *State) {
 	if c.err == nil {
 		c.fail(s.deriveInRecords())
 		s.deriveIndexes()
+		c.fail(s.deriveLeaseCounts())
 	}
 }
 

@@ -61,6 +61,7 @@ func (s *State) checkRecords() error {
 		"the next ticket would be invalid")
 	checkAll(s.leases, c.checkLease)
 	checkAll(s.locks, c.checkLock)
+	c.require(c.lockEntryCount == s.derived.lockEntries.Len(), "an entry of a lock is not listed by lease")
 	checkAll(s.queuedRequests, c.checkRequest)
 	checkAll(s.queuedRequests, c.checkSuperseding)
 	checkAll(s.transactions, c.checkTransaction)
@@ -88,6 +89,7 @@ type stateChecker struct {
 	state           *State
 	problems        []error
 	pendingKeyCount int // of requests, less those in the table of keys
+	lockEntryCount  int // exceeds the size of the index if a lease has two entries for one lock
 }
 
 // require records a problem unless ok. It keeps only the first ten.
@@ -187,7 +189,7 @@ func (c *stateChecker) checkLock(l *lockRecord) {
 	for p := range l.allEntries {
 		waits := left <= 0
 		left--
-		ok(s.lockEntry(p.lease, p.lock) == p, "an entry is not listed by lease")
+		c.lockEntryCount++
 		ok(p.lock == l.name && p.isWaiting() == waits && (p.arrivalNumber != 0) == waits, "an entry is malformed")
 		ok(p.mode == modePermit && p.permits >= 1 && p.permits <= p.permitLimit && p.permitLimit <= MaxPermitLimit ||
 			(p.mode == modeExclusive || p.mode == modeShared) && p.permits == 1 && p.permitLimit == 0, "an entry has invalid permits")

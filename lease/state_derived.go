@@ -3,6 +3,7 @@ package lease
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/tidwall/btree"
 )
@@ -68,6 +69,7 @@ func (s *State) deriveIndexes() {
 		s.indexLock(l, indexed)
 		s.mutableNamespace(l.name.namespace).lockCount++
 	}
+	s.deriveLockEntries()
 	for r := range s.queuedRequests.Scan {
 		s.indexHoldDependencies(r, indexed)
 	}
@@ -75,6 +77,30 @@ func (s *State) deriveIndexes() {
 		s.indexLane(r, indexed)
 	}
 	s.derived.recordBytes = s.computeRecordBytes()
+}
+
+// deriveLockEntries indexes the entries of all locks. It sorts them first, by a copy of their lease's id: inserting
+// them in the order of the locks would miss the processor's caches at most comparisons.
+func (s *State) deriveLockEntries() {
+	type sortedEntry struct {
+		lease ID
+		entry *lockEntry
+	}
+	entries := make([]sortedEntry, 0, s.locks.Len())
+	for l := range s.locks.Scan {
+		for p := range l.allEntries {
+			entries = append(entries, sortedEntry{p.lease, p})
+		}
+	}
+	slices.SortFunc(entries, func(a, b sortedEntry) int {
+		if order := a.lease.compare(&b.lease); order != 0 {
+			return order
+		}
+		return a.entry.lock.compare(b.entry.lock)
+	})
+	for _, e := range entries {
+		s.indexLockEntry(e.entry, indexed)
+	}
 }
 
 // The functions that index a record add it to the derivedState if change is indexed, and remove it if
@@ -160,16 +186,9 @@ func (s *State) deriveLockCounts(l *lockRecord) error {
 		l.countPermitEntry(d.mode, 0)
 	}
 	for p := range l.allEntries {
-		owner := s.leaseRecord(p.lease)
-		if owner == nil {
-			return fmt.Errorf("lease %v has an entry for %v and does not exist", p.lease, l.name)
-		}
 		p.lock = l.name
 		l.countPermitEntry(p.mode, p.permitLimit)
-		if p.isWaiting() {
-			owner.uses.queued++
-		} else {
-			owner.uses.held++
+		if !p.isWaiting() {
 			l.usedPermits += p.permits
 		}
 	}
@@ -187,12 +206,25 @@ func (s *State) deriveLockCounts(l *lockRecord) error {
 	return l.deriveSlots()
 }
 
-// indexLock does not count the lock by namespace.
+// deriveLeaseCounts counts the holders and queue entries of each lease. It follows deriveIndexes, whose index has them
+// in the order of the leases.
+func (s *State) deriveLeaseCounts() error {
+	for p := range s.derived.lockEntries.Scan {
+		switch owner := s.leaseRecord(p.lease); {
+		case owner == nil:
+			return fmt.Errorf("lease %v has an entry for %v and does not exist", p.lease, p.lock)
+		case p.isWaiting():
+			owner.uses.queued++
+		default:
+			owner.uses.held++
+		}
+	}
+	return nil
+}
+
+// indexLock does not count the lock by namespace, nor index its entries.
 func (s *State) indexLock(l *lockRecord, change int) {
 	d := &s.derived
-	for p := range l.allEntries {
-		s.indexLockEntry(p, change)
-	}
 	if l.holders.len() > 0 {
 		d.heldLockCount += change
 	}

@@ -54,6 +54,9 @@ type TimerChange struct {
 
 func (s *State) startTimer(c TimerChange) { s.outcome.Timers = append(s.outcome.Timers, c) }
 
+// reserveTimers makes room for many changes, which append would otherwise copy several times.
+func (s *State) reserveTimers(count int) { s.outcome.Timers = slices.Grow(s.outcome.Timers, count) }
+
 func (s *State) stopTimer(c TimerChange) {
 	s.outcome.Timers = append(s.outcome.Timers, TimerChange{ID: c.ID, Stop: true})
 }
