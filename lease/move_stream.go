@@ -2,6 +2,7 @@ package lease
 
 import (
 	"bytes"
+	"math"
 	"slices"
 
 	"github.com/tidwall/btree"
@@ -9,19 +10,19 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// minCatchUpPages is added to the pages of the first pass, to give the number of pages after which a stream stops
-// chasing the traffic. Otherwise a move over a slow network might never freeze.
-const minCatchUpPages = 16
+// maxFrozenPages bounds the changes that are left to copy when a stream allows the freeze, and so the time for which
+// no lease in the ranges is renewed. A stream that falls further behind continues until the traffic lets it catch up.
+const maxFrozenPages = 16
 
 // recordStream produces the pages of a move that copies ahead: first all remembered keys of the ranges and all lanes,
 // and then those that have changed since they were sent, up to the freeze. It exists only at the replica that was
 // queried for it, and has no influence on any entry. If it is lost, the move is cancelled.
 type recordStream struct {
 	rangeMove
-	id           uint64
-	keys, lanes  streamCursor
-	isFrozen     bool
-	catchUpPages int
+	id          uint64
+	keys, lanes streamCursor
+	isFrozen    bool
+	backlog     int // the changes that the previous page has left, once the first pass is complete
 	// chunks are those of the current page, which is kept for retries.
 	chunks    []*leasepb.CopyRecords
 	nextIndex uint64
@@ -94,7 +95,7 @@ func (s *State) RecordsToCopy(move *leasepb.Move, term, index uint64) *leasepb.C
 	if index == 0 && (s.stream == nil || s.stream.number < m.number || s.stream.id < term) {
 		s.stream = &recordStream{
 			rangeMove: m, id: term, keys: newStreamCursor(), lanes: newStreamCursor(),
-			isFrozen: isFrozen, catchUpPages: minCatchUpPages,
+			isFrozen: isFrozen, backlog: math.MaxInt,
 		}
 	}
 	st := s.streamOf(m.number)
@@ -132,13 +133,13 @@ func (st *recordStream) encodeNextPage(s *State, move *leasepb.Move) {
 	last := st.chunks[len(st.chunks)-1]
 	last.EndsPage, last.DeletedKeys = true, p.deletedKeys
 	if !st.keys.isAtEnd || !st.lanes.isAtEnd {
-		st.catchUpPages++
 		return
 	}
-	st.catchUpPages--
-	isDrained := st.keys.changed.Len()+st.lanes.changed.Len() == 0
-	last.IsCaughtUp = isDrained || st.catchUpPages <= 0
-	last.IsLast = isDrained && st.isFrozen
+	backlog := st.keys.changed.Len() + st.lanes.changed.Len()
+	isShrinking, isSmall := backlog < st.backlog, backlog <= maxFrozenPages*p.count
+	last.IsCaughtUp = backlog == 0 || isSmall && !isShrinking
+	last.IsLast = backlog == 0 && st.isFrozen
+	st.backlog = backlog
 }
 
 func (st *recordStream) passOverKeys(p *recordPage) {

@@ -10,6 +10,9 @@ import (
 
 // precedences has the operations whose place under overload does not depend on who proposes them (R35).
 var precedences = map[protowire.Number]overload.Precedence{
+	// The keys of all commands that precede the freeze are copied while the range is frozen.
+	commandField("freeze"): overload.Passes,
+
 	// Nobody can renew a lease in a frozen range.
 	commandField("copy_records"): overload.Passes,
 	commandField("import"):       overload.Passes,

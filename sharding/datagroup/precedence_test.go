@@ -14,6 +14,7 @@ func TestR35Precedence(t *testing.T) {
 		{Op: &leasepb.Command_Expire{}}:      overload.ByOrigin,
 		{Op: &leasepb.Command_CopyRecords{}}: overload.Passes,
 		{Op: &leasepb.Command_Activate{}}:    overload.Passes,
+		{Op: &leasepb.Command_Freeze{}}:      overload.Passes,
 		{Op: &leasepb.Command_AgeRecords{}}:  overload.Waits,
 		{Op: &leasepb.Command_Cancel{}}:      overload.Waits,
 	} {
