@@ -89,11 +89,44 @@ func (s *State) keyBytesInLockRoom() int64 {
 	if s.followsOldRule(oldKeysAmongLocks) {
 		return 0
 	}
-	return max(0, s.keyRecords.bytes-max(s.keyBudget(), s.lockBudget()))
+	return max(0, s.keyRecords.bytes-s.inheritedRoom.bytes-max(s.keyBudget(), s.lockBudget()))
+}
+
+// keyRoom is an amount of keys, in the units of both limits.
+type keyRoom struct{ count, bytes int64 }
+
+func (t *keyTable) usedRoom() keyRoom { return keyRoom{count: int64(t.Len()), bytes: t.bytes} }
+
+func (r keyRoom) minus(other keyRoom) keyRoom {
+	return keyRoom{count: r.count - other.count, bytes: r.bytes - other.bytes}
+}
+
+// inheritRoom makes the room of keys follow them in a move: gained is what has arrived, and is negative for keys that
+// have left. Otherwise the survivor of a removed group would refuse a load that the two had carried.
+//
+// The room outlasts the moved keys, because their clients continue to send new ones. It never exceeds what the table
+// uses, so it ends when the load does.
+func (s *State) inheritRoom(gained keyRoom) {
+	if s.followsOldRule(oldMovedKeysFillBudget) {
+		return
+	}
+	room, used := &s.inheritedRoom, s.keyRecords.usedRoom()
+	room.count = max(0, min(room.count+gained.count, used.count))
+	room.bytes = max(0, min(room.bytes+gained.bytes, used.bytes))
+}
+
+// keyByteLimit returns the size at which the group is full of keys. A node that is out of memory honours no inherited
+// room.
+func (s *State) keyByteLimit() int64 {
+	if s.scratch.command.GetNodeFullOfKeys() != "" {
+		return s.keyBudget()
+	}
+	return min(s.keyBudget()+s.inheritedRoom.bytes, MaxGroupBytes)
 }
 
 func (s *State) isFullOfKeys() bool {
-	return s.keyRecords.Len() >= maxRememberedKeys || s.keyRecords.bytes >= s.keyBudget()
+	own := s.keyRecords.usedRoom().minus(s.inheritedRoom)
+	return own.count >= maxRememberedKeys || s.keyRecords.bytes >= s.keyByteLimit()
 }
 
 // refuseNewKey returns a refusal if a command with a new key must not even be tried, else nil. Releases and withdrawals
@@ -168,7 +201,7 @@ func refuseFullKeyTable() *leasepb.Result {
 
 // refuseForKeys returns the refusal of a group that is full of keys.
 func (s *State) refuseForKeys() *leasepb.Result {
-	if s.keyRecords.bytes < s.keyBudget() {
+	if s.keyRecords.bytes < s.keyByteLimit() {
 		return refuseFullKeyTable()
 	}
 	if node := s.scratch.command.GetNodeFullOfKeys(); node != "" {
@@ -178,5 +211,5 @@ func (s *State) refuseForKeys() *leasepb.Result {
 	}
 	const reason = "remembered idempotency keys fill their budget of %d MiB; " +
 		"try again in two minutes, use batches, add groups to the cluster, or raise max-group-bytes"
-	return refuseWith(leasepb.Code_GROUP_FULL, fmt.Sprintf(reason, s.keyBudget()>>20))
+	return refuseWith(leasepb.Code_GROUP_FULL, fmt.Sprintf(reason, s.keyByteLimit()>>20))
 }

@@ -95,10 +95,12 @@ func (s *State) addPage(m rangeMove, encoded []byte, deleted []*leasepb.Remember
 		return errors.New("it has other ranges, or a pending key")
 	}
 	s.counter = max(s.counter, page.counter) // the records contain its numbers
+	before := s.keyRecords.usedRoom()
 	for _, ref := range deleted {
 		s.deleteKeyAt(keyRef{homeHash: ref.HomeHash, hash: KeyHash(ref.Hash)})
 	}
 	s.adoptKeys(page)
+	s.inheritRoom(s.keyRecords.usedRoom().minus(before))
 	for r := range page.lanes.Scan {
 		s.mergeLane(r)
 	}
@@ -125,9 +127,11 @@ func (s *State) deleteAbandonedKeys(in hashRanges, limit int) {
 			break
 		}
 	}
+	before := s.keyRecords.usedRoom()
 	for _, ref := range refs {
 		s.deleteKeyAt(ref)
 	}
+	s.inheritRoom(s.keyRecords.usedRoom().minus(before))
 	if len(refs) < limit {
 		s.abandonedRanges = others
 	}

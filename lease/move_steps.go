@@ -100,6 +100,7 @@ func (s *State) applyPurge(m rangeMove) *leasepb.Result {
 	}
 	s.endStream(m.number)
 	s.abandonKeys(m.ranges)
+	s.inheritRoom(keyRoom{}.minus(s.FrozenRange(m.number).state.keyRecords.usedRoom()))
 	s.removeFrozenRange(m.number)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepPurge)
 	return &leasepb.Result{}
@@ -199,6 +200,7 @@ func (s *State) applyActivate(m rangeMove, chunks, checksum uint64) *leasepb.Res
 	s.deleteAbandonedKeys(m.ranges, math.MaxInt) // only if the range returns within moments, and with few keys
 	s.mergeExportedRange(g.exportedRange)
 	s.endedMoves = s.endedMoves.withEndedMove(m, stepActivate)
+	s.inheritRoom(g.exportedRange.state.keyRecords.usedRoom())
 	return &leasepb.Result{}
 }
 

@@ -140,6 +140,8 @@ const (
 	oldRecordTimers oldRule = 6
 	// oldCountedLaneCopies: the lanes that a move copies count towards the budget, and a thaw restarts all lanes.
 	oldCountedLaneCopies oldRule = 6
+	// oldMovedKeysFillBudget: keys that a move brings add nothing to the budget of their new group.
+	oldMovedKeysFillBudget oldRule = 6
 	// oldNoReserve: a full group refuses its small namespaces too.
 	oldNoReserve oldRule = 6
 	// oldRefusalsFillLanes: the outcomes of refused operations can take the whole budget of lanes.

@@ -151,6 +151,7 @@ func (cmd ageRecords) apply(s *State) *leasepb.Result {
 	takeUpTo(keys.running, int64(s.clock.now), s.deleteKeyAt)
 	takeUpTo(lanes.running, int64(s.clock.now), func(ref keyRef) { s.deleteLane(s.laneRecord(laneID(ref.hash))) })
 	s.deleteAbandonedKeys(s.abandonedRanges, maxAgedRecords)
+	s.inheritRoom(keyRoom{}) // it shrinks with the table
 	return &leasepb.Result{}
 }
 

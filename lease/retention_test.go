@@ -277,3 +277,96 @@ func TestR37CopiedLanesTakeNoRoom(t *testing.T) {
 		}
 	}
 }
+
+func TestR37FreezeWaitsUntilFewKeysAreLeft(t *testing.T) {
+	from, to := newAgingPair(t, Format, 40)
+	m, keys := agingMove(1), 40
+	index := uint64(0)
+	copyPage := func() *leasepb.CopyRecords {
+		c := from.RecordsToCopy(m, 1, index)
+		index++
+		if r := to.Apply(1, 1, copyCommand(c)).Result; r.Code != leasepb.Code_OK {
+			t.Fatal(r)
+		}
+		return c
+	}
+	for !copyPage().IsCaughtUp {
+		for i := 0; i < 4*from.recordBudget && index >= 2 && index < 30; i++ { // a burst that outruns the copy
+			from.addKey(4 * keys)
+			keys++
+		}
+	}
+	from.freeze(m, true)
+	frozenAt := index
+	for !copyPage().IsLast {
+	}
+	if pages := index - frozenAt; pages > 17 {
+		t.Errorf("%d pages were copied while the range was frozen, want at most 17", pages)
+	}
+}
+
+// The survivor of a removal serves the loads of two groups, each of which had used most of its budget.
+func TestR37MovedKeysBringTheirRoom(t *testing.T) {
+	const budget = 40 * keyBytes
+	for _, c := range []struct {
+		format uint64
+		ahead  bool
+		isFull bool
+	}{{6, false, true}, {Format, false, false}, {Format, true, false}} {
+		from, to := newAgingPair(t, c.format, 40)
+		to.activeRanges = hashRanges{{First: 2, Last: 2}}
+		addOwnKeys := func(first, count int) {
+			for n := range count {
+				to.addKey(4*(first+n) + 2)
+			}
+		}
+		requireFull := func(want bool, cmd *leasepb.Command) {
+			t.Helper()
+			to.restart()
+			cmd.MaxKeyBytes, cmd.MaxGroupBytes = budget, budget
+			to.beginEntry(1, cmd)
+			if refusal := to.refuseNewKey(replayWhileHeld, false); (refusal != nil) != want {
+				t.Fatalf("%+v: with %d keys, the refusal is %v", c, to.keyRecords.Len(), refusal)
+			}
+			if taken := to.keyBytesInLockRoom(); !want && taken > 0 {
+				t.Fatalf("%+v: keys take %d bytes of the room for locks", c, taken)
+			}
+		}
+		addOwnKeys(0, 30)
+		from.moveTo(to, agingMove(1), c.ahead, func() {})
+		if requireFull(c.isFull, &leasepb.Command{}); c.isFull {
+			continue
+		}
+		requireFull(true, &leasepb.Command{NodeFullOfKeys: "n1"})
+
+		// The room outlasts the moved keys while the load continues, and does not grow.
+		to.requireAt(0, 60)
+		addOwnKeys(100, 60)
+		to.requireAt(time.Minute, 120)
+		to.requireAt(KeyRetention, 60)
+		requireFull(false, &leasepb.Command{})
+		addOwnKeys(200, 10)
+		requireFull(true, &leasepb.Command{})
+
+		// It ends with the load.
+		to.requireAt(2*KeyRetention, 10)
+		to.requireAt(3*KeyRetention, 0)
+		addOwnKeys(0, 40)
+		requireFull(true, &leasepb.Command{})
+	}
+}
+
+func TestR37RoomLeavesWithTheKeys(t *testing.T) {
+	for _, ahead := range []bool{false, true} {
+		from, to := newAgingPair(t, Format, 40)
+		to.activeRanges = hashRanges{{First: 2, Last: 2}}
+		to.addKey(2)
+		from.moveTo(to, agingMove(1), ahead, func() {})
+		from.requireAt(0, 10)
+		to.moveTo(from, agingMove(2), ahead, func() {})
+		to.requireAt(0, 1)
+		if to.beginEntry(1, &leasepb.Command{MaxKeyBytes: keyBytes}); !to.isFullOfKeys() {
+			t.Errorf("copied ahead: %t: the group has kept room of keys that have left", ahead)
+		}
+	}
+}

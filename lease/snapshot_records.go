@@ -36,6 +36,7 @@ const (
 	recordLane                // since format 6
 	recordRetentionClock      // since format 7
 	recordCopiedStream        // since format 7
+	recordInheritedRoom       // since format 7
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -63,6 +64,11 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	if c.hasRecord(recordRetentionClock, s.clock != recordClock{} || len(s.abandonedRanges) > 0) {
 		s.clock.code(c)
 		codeList(c, (*[]HashRange)(&s.abandonedRanges), (*HashRange).code)
+		c.endRecord()
+	}
+	if c.hasRecord(recordInheritedRoom, s.inheritedRoom != keyRoom{}) {
+		codeNumber(c, &s.inheritedRoom.count)
+		codeNumber(c, &s.inheritedRoom.bytes)
 		c.endRecord()
 	}
 	codeSlice(c, recordEndedMove, (*[]endedMove)(&s.endedMoves), (*endedMove).code)

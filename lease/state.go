@@ -40,6 +40,8 @@ type replicatedState struct {
 	// abandonedRanges have keys that a move has left behind, and that are yet to be deleted.
 	abandonedRanges hashRanges
 	clock           recordClock
+	// inheritedRoom is what moves have added to the limits for keys.
+	inheritedRoom keyRoom
 	// counter is the last number given to an event, a token or an idempotency key (R16).
 	// It never goes back.
 	counter     uint64

@@ -59,6 +59,7 @@ func (s *State) checkRecords() error {
 	isUnreachable := func(ticket uint64) bool { return ticket > s.counter+1 }
 	c.require(!isUnreachable(s.tickets.least) && !slices.ContainsFunc(s.tickets.bySlot, isUnreachable),
 		"the next ticket would be invalid")
+	c.require(s.inheritedRoom.count >= 0 && s.inheritedRoom.bytes >= 0, "the inherited room for keys is negative")
 	checkAll(s.leases, c.checkLease)
 	checkAll(s.locks, c.checkLock)
 	c.require(c.lockEntryCount == s.derived.lockEntries.Len(), "an entry of a lock is not listed by lease")
