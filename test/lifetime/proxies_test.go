@@ -57,6 +57,8 @@ func (w *world) startNginx() (route, *os.Process) {
 	return route{"nginx", []string{addr}}, process
 }
 
+// haproxyDefaults has the timeouts of docs/proxies.md. With shorter ones, Consul's client would get a 504 for its
+// blocking query, and give up its lock.
 const haproxyDefaults = `global
 	nbthread 1
 	maxconn 500
@@ -66,8 +68,8 @@ defaults
 	option redispatch 1
 	retries 4
 	timeout connect 1s
-	timeout client 1m
-	timeout server 1m
+	timeout client 11m
+	timeout server 11m
 `
 
 // serviceOptions imitate the Service and the readiness probe of deploy/kubernetes: new connections go to nodes that are
