@@ -433,7 +433,7 @@ func (s *Sim) checkNothingLeft() error {
 // checkLogCompacted returns an error if a node stores too much of a group's log. Compaction keeps a number of entries
 // before the snapshot whatever their size, so the chunks of a move among them come on top of the bound.
 func (s *Sim) checkLogCompacted(n *simulatedNode, id consensus.GroupID) error {
-	const largestOrdinaryEntry = 4 << 10
+	const largestOrdinaryEntry = 1 << 10
 	snapshot := n.disk.store.DurableState(uint64(id)).Snapshot
 	limit := maxLogBytes + snapshot.SizeBytes
 	for _, e := range n.disk.store.DurableEntries(uint64(id)) {
