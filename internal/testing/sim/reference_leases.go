@@ -28,11 +28,19 @@ type leaseLifetime struct {
 	endedAt          time.Duration // 0: not yet
 	endedByTTL       bool
 	isExpireProposed bool
+	lastThaw         thawRecord
 	lastKeepaliveAt  time.Duration // to any node
 	lastJoinedAt     time.Duration // when a request last asked for a lock that the lease held or waited for
 	// stoppedWaitingAt is as in trackedAcquire.
 	stoppedWaitingAt time.Duration
 	acquires         openCalls
+}
+
+// thawRecord is a Thaw that has started the TTL of a lease again.
+type thawRecord struct {
+	group          *groupRecord
+	entryCount     int // of the group, up to the Thaw
+	priorRunsSince time.Duration
 }
 
 // followLeaseEnd is called when the home group ends a lease. The other groups must soon
@@ -76,6 +84,9 @@ func (w *referenceModel) noteTimerChange(r *groupRecord, c *lease.TimerChange) {
 	if c.Remaining > 0 {
 		return // the lease has moved with its checkpoint
 	}
+	if w.appliedCommand.GetThaw() != nil {
+		l.lastThaw = thawRecord{r, len(r.entries), l.runsSince}
+	}
 	l.ttl, l.ttlStarted = c.Duration, true
 	l.runsSince = max(l.runsSince, w.sim.now)
 }
@@ -90,11 +101,22 @@ func (m *checkedMachine) CollectProposals(now, resumed time.Duration) ([]consens
 	for _, p := range proposals {
 		if cmd, err := lease.DecodeCommand(p.Data); err == nil && m.group != routing.SystemGroup {
 			for _, id := range cmd.GetExpire().GetLeases() {
-				m.node.sim.reference.leaseLifetime(lease.ID(id)).isExpireProposed = true
+				m.noteExpireProposed(lease.ID(id))
 			}
 		}
 	}
 	return proposals, wake
+}
+
+// noteExpireProposed notes that this leader's timer of a lease has fired. A busy leader can apply its log later than
+// its followers. Until it has applied a Thaw, it confirms no keepalive (R5), and its timer runs from before the Freeze.
+func (m *checkedMachine) noteExpireProposed(id lease.ID) {
+	w := m.node.sim.reference
+	l := w.leaseLifetime(id)
+	l.isExpireProposed = true
+	if thaw := l.lastThaw; thaw.group == w.groupRecord(m.group) && m.appliedEntries < thaw.entryCount {
+		l.runsSince = min(l.runsSince, thaw.priorRunsSince)
+	}
 }
 
 // maxClockRate is the greatest rate of a node's clock, compared with true time.
