@@ -7,7 +7,8 @@ import (
 )
 
 // OverloadPolicy implements overload.Machine. In one of five runs the window has room for one entry, and whatever waits
-// behind it is overdue, so that a few clients are enough for an overload (R35).
+// behind it is overdue, so that a few clients are enough for an overload (R35). Runs with long turns keep the
+// real window: they check that waits end in time, and a Cancel does not pass the queue, which would never drain.
 func (m *checkedMachine) OverloadPolicy() *overload.Policy {
 	machine, ok := m.StateMachine.(overload.Machine)
 	if !ok {
@@ -16,7 +17,7 @@ func (m *checkedMachine) OverloadPolicy() *overload.Policy {
 	policy := machine.OverloadPolicy()
 	isUrgent := policy.IsUrgent
 	policy.IsUrgent = func(query any) bool { return isUrgent(query.(linearizableQuery).query) }
-	if m.node.sim.cfg.Seed%5 == 4 {
+	if cfg := &m.node.sim.cfg; cfg.Seed%5 == 4 && cfg.turnDuration == 0 {
 		policy.WindowBytes, policy.MaxAge = 1, 0
 	}
 	return policy
