@@ -156,6 +156,7 @@ func (c *simulatedClient) newBatch(operations []history.Operation) *clientBatch 
 			sent.Mode, sent.Limit = commandMode(op.Requested.Mode), int64(op.Requested.PermitLimit)
 			sent.Permits = max(1, int64(op.Requested.Permits))
 			sent.Slots, sent.Pool = op.WantsSlots, op.Pool
+			s.reference.sentAcquires[ownedLock{owner, lockOf(sent)}] = *op
 		} else {
 			id := leaseIDOf(op.Lease)
 			sent.IsRelease, sent.Lease, sent.Token = true, id[:], uint64(op.Token)

@@ -35,6 +35,7 @@ func (id operationID) String() string {
 type decision struct {
 	outcome *leasepb.BatchOutcome
 	group   consensus.GroupID
+	acquire ownedLock // if the outcome is a grant
 }
 
 // ownedLock identifies an acquire of a batch, even if its client does not know the lane.
@@ -48,6 +49,8 @@ func lockOf(op *leasepb.BatchOperation) lockName { return lockName{op.Namespace,
 // batchReference is the part of the reference model that follows batches.
 type batchReference struct {
 	decisions map[operationID]decision
+	// sentAcquires has the acquires of all batches, as of their first send.
+	sentAcquires map[ownedLock]history.Operation
 	// newestSequences has the greatest sequence number of each lane that any entry had.
 	newestSequences map[string]uint64
 	// refusedByHolders has the refused acquires that met no queue, intent or lock-delay.
@@ -60,6 +63,7 @@ func newBatchReference() batchReference {
 	return batchReference{
 		decisions: make(map[operationID]decision), newestSequences: make(map[string]uint64),
 		refusedByHolders: make(map[ownedLock]bool), releaseDelays: make(map[grantKey]time.Duration),
+		sentAcquires: make(map[ownedLock]history.Operation),
 	}
 }
 
@@ -150,7 +154,8 @@ func (w *referenceModel) checkOutcome(
 		s.reportViolation("R31: %v has %s, and gets {%v}", id, op.NodeRefusal, outcome)
 	default:
 		// The state machine reuses the memory of an outcome.
-		w.decisions[id] = decision{group: r.id, outcome: &leasepb.BatchOutcome{
+		acquire := ownedLock{b.NewLease.GetOwner(), lockOf(op)}
+		w.decisions[id] = decision{group: r.id, acquire: acquire, outcome: &leasepb.BatchOutcome{
 			Code: outcome.Code, NodeRefusal: outcome.NodeRefusal,
 			Lease: bytes.Clone(outcome.Lease), Token: outcome.Token,
 			Slots: slices.Clone(outcome.Slots), Resources: slices.Clone(outcome.Resources),

@@ -30,7 +30,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	lost := r.fullState
 	r.fullState = lease.New()
 	maps.DeleteFunc(w.runningTimers, func(_ lease.TimerID, tm runningTimer) bool { return tm.group == r })
-	maps.DeleteFunc(w.decisions, func(_ operationID, d decision) bool { return d.group == id })
+	w.forgetDecisions(id)
 	for name, l := range w.lockHistories {
 		if lost.OwnsHash(lease.HashNamespace(name.namespace)) {
 			w.forgetLock(l)
@@ -41,6 +41,27 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 		if lost.OwnsHash(id.HomeHash()) {
 			w.noteLostLease(id)
 		}
+	}
+}
+
+// forgetDecisions forgets the lanes of a lost group. The retry of a batch can then be granted a lock for the second
+// time, so each first grant, whose response may have been lost, gets its own acquire in the history.
+func (w *referenceModel) forgetDecisions(group consensus.GroupID) {
+	var granted []history.Operation
+	for id, d := range w.decisions {
+		if d.group != group {
+			continue
+		}
+		delete(w.decisions, id)
+		if op, ok := w.sentAcquires[d.acquire]; ok && d.outcome.Lease != nil {
+			op.Client, op.Lease, op.IsBatched = -1, lease.IDFromBytes(d.outcome.Lease).String(), false
+			op.Outcome, op.ReturnedAt = history.OutcomeUnknown, history.NeverReturned
+			granted = append(granted, op)
+		}
+	}
+	slices.SortFunc(granted, func(a, b history.Operation) int { return cmp.Compare(a.Lease, b.Lease) })
+	for _, op := range granted {
+		w.sim.world.History.RecordOperation(op)
 	}
 }
 
