@@ -306,7 +306,7 @@ func TestR37FreezeWaitsUntilFewKeysAreLeft(t *testing.T) {
 }
 
 // The survivor of a removal serves the loads of two groups, each of which had used most of its budget.
-func TestR37MovedKeysBringTheirRoom(t *testing.T) {
+func TestR37MovedKeysBringTheirRoomExceptInOldFormats(t *testing.T) {
 	const budget = 40 * keyBytes
 	for _, c := range []struct {
 		format uint64
