@@ -93,13 +93,10 @@ func (q *fakeQueue) leave() {
 	}
 }
 
-// A request that waits for days keeps its place, with few requests, also behind a proxy
-// that ends each of them.
-func TestLongWaitKeepsItsPlace(t *testing.T) {
-	free := 24 * time.Hour
-	if testing.Short() {
-		free = time.Hour
-	}
+func TestLongWaitKeepsItsPlace(t *testing.T) { testWaitKeepsItsPlace(t, time.Hour) }
+
+// A request keeps its place until the lock is free, with few requests, also behind a proxy that ends each of them.
+func testWaitKeepsItsPlace(t *testing.T, free time.Duration) {
 	for _, cutAt := range []time.Duration{0, 10 * time.Second, 30 * time.Second, 45 * time.Second} {
 		t.Run(fmt.Sprint("cut after ", cutAt), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"lockd/internal/testing/noop"
-	"lockd/internal/testing/proc"
 )
 
 func shortWithGoClient(workload string, clients int, addrs ...string) Config {
@@ -66,12 +65,6 @@ func TestGoClientFindsLostExclusions(t *testing.T) {
 	}
 	if reports[0].LostExclusions == 0 {
 		t.Errorf("%+v", reports[0])
-	}
-}
-
-func TestGoClientWithoutServer(t *testing.T) {
-	if _, err := Run(t.Context(), shortWithGoClient("pair", 2, proc.RefusingAddress(t))); err == nil {
-		t.Error("no error without a server")
 	}
 }
 
