@@ -174,7 +174,10 @@ var homeDisturbances = []disturbance{
 	}},
 	{"the leader of the locks restarts", func(r *homeRound) { r.restartLeader(lockNamespace) }},
 	{"the leader of the other home restarts", func(r *homeRound) { r.restartLeader(r.elsewhere) }},
-	{"the node with the programs' connections restarts", func(r *homeRound) { r.restart(r.nodes[0]) }},
+	{"the node with the programs' connections restarts", func(r *homeRound) {
+		r.forEachProgram((*lockProgram).disconnectWaitsAfterLoss)
+		r.restart(r.nodes[0])
+	}},
 	{"the locks move", func(r *homeRound) { r.replaceGroup(lockNamespace) }},
 	{"the other home moves", func(r *homeRound) { r.replaceGroup(r.elsewhere) }},
 	{"the first leases are no longer renewed", func(r *homeRound) {

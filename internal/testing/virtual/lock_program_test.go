@@ -110,9 +110,11 @@ type programLease struct {
 	stopRenewals context.CancelFunc
 	isAbandoned  bool
 	hasEnded     bool // at the last observation
+	hasLoss      bool // at the last observation
 }
 
 type programRequest struct {
+	lease             *programLease // nil in a retry or a withdrawal
 	method, path, key string
 	body              any
 	sentAt            time.Time
@@ -206,7 +208,7 @@ func (p *lockProgram) lockPath(lock string) string {
 // perform begins a step. It does not wait for the response.
 func (p *lockProgram) perform(s programStep) {
 	l := p.leaseFor(s)
-	r := &programRequest{method: http.MethodPost}
+	r := &programRequest{lease: l, method: http.MethodPost}
 	body := maps.Clone(s.options)
 	if body["token"] == "held" {
 		body["token"] = p.firstHolders[s.locks[0]]["token"]
@@ -297,6 +299,20 @@ func (p *lockProgram) performOnEarlierRequest(s programStep) {
 	p.begin(again)
 }
 
+// disconnectWaitsAfterLoss ends the waits without a key of the leases that have lost a lock. If a crash ended them, one
+// could be granted first. At home, that grant ends the report of the loss, and so stays. In another group it is taken
+// back, and the loss is still reported. R24 allows both.
+func (p *lockProgram) disconnectWaitsAfterLoss() {
+	// The last goes first, so that no disconnect leads to a grant for another of them.
+	for _, r := range slices.Backward(p.requests) {
+		if r.isOpen() && r.key == "" && r.lease.hasLoss {
+			r.isObserved = true
+			r.disconnect()
+			time.Sleep(stepTime)
+		}
+	}
+}
+
 func (p *lockProgram) begin(r *programRequest) {
 	ctx, cancel := context.WithCancel(p.cluster.t.Context())
 	r.disconnect, r.done = cancel, make(chan struct{})
@@ -342,6 +358,7 @@ func (p *lockProgram) observe() {
 		if !l.isAbandoned && !l.hasEnded {
 			status, renewal := p.send(http.MethodPost, "/v1/leases/"+l.secret+"/keepalive", nil)
 			note(fmt.Sprint("keepalive of lease", i), status, renewal)
+			l.hasLoss = renewal["lost"] != nil
 		}
 	}
 }
