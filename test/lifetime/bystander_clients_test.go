@@ -103,6 +103,6 @@ func (w *world) consulBystander(r route, tiedTo ...string) *bystander {
 	}
 	return &bystander{
 		patientUser: patientUser{user{consulKind, r.name, take}, bystanderTTL},
-		position:    position{lockName(consulLock).Namespace, tiedTo},
+		position:    position{namespace: lockName(consulLock).Namespace, tiedTo: tiedTo},
 	}
 }

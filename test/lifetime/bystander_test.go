@@ -32,7 +32,8 @@ func (w *world) startBystanders() {
 
 func (w *world) createBystanders(namespace string) (bystanders []*bystander) {
 	for _, u := range w.patientUsers {
-		bystanders = append(bystanders, &bystander{patientUser: u, position: position{namespace: namespace}})
+		p := position{namespace: namespace, needsReadyNode: u.route == w.haproxy.service.name}
+		bystanders = append(bystanders, &bystander{patientUser: u, position: p})
 	}
 	return bystanders
 }
@@ -69,7 +70,11 @@ func (w *world) recordVoters() {
 		}
 	}
 	w.logf("voters: %v", voters)
-	w.ledger.update(func(d *damage) { d.voters = voters })
+	var nodes []string // all vote in the system group
+	for _, n := range w.cluster.Nodes {
+		nodes = append(nodes, n.Name)
+	}
+	w.ledger.update(func(d *damage) { d.voters, d.systemVoters = voters, nodes })
 }
 
 func (w *world) standBy(ctx context.Context, b *bystander) {

@@ -38,6 +38,8 @@ type position struct {
 	// tiedTo lists the nodes that may have the blocking query of Consul's client, which gives up its lock with that
 	// query. It is empty for the other clients, which must find a working node among all.
 	tiedTo []string
+	// needsReadyNode is set behind a Service. A node is ready only if it reaches the leader of the system group.
+	needsReadyNode bool
 }
 
 // damage is what the test has done to the cluster. It never depends on how the nodes have reacted.
@@ -46,6 +48,8 @@ type damage struct {
 	down   []string            // nodes
 	cut    [][2]string         // pairs of nodes whose link fails in at least one direction
 	voters map[string][]string // by namespace
+
+	systemVoters []string
 }
 
 func (d damage) connects(a, b string) bool {
@@ -74,6 +78,13 @@ func (d damage) excuseFor(p position) excuse {
 	leaders := d.possibleLeaders(voters)
 	if isKnown && len(leaders) == 0 {
 		return noMajority
+	}
+	systemLeaders := d.possibleLeaders(d.systemVoters)
+	reachesSystem := func(node string) bool {
+		return slices.ContainsFunc(systemLeaders, func(leader string) bool { return d.connects(node, leader) })
+	}
+	if p.needsReadyNode && isKnown && !slices.ContainsFunc(leaders, reachesSystem) {
+		return noConnection
 	}
 	for _, node := range p.tiedTo {
 		if slices.ContainsFunc(leaders, func(leader string) bool { return !d.connects(node, leader) }) {

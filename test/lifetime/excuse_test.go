@@ -32,11 +32,29 @@ func TestExcuseForDamage(t *testing.T) {
 		{"no link to a node without a vote", nil, links{{"e", "d"}}, nodes{"d"}, noExcuse},
 	} {
 		d := damage{down: test.down, cut: test.cut, voters: threeVoters}
-		if got := d.excuseFor(position{"jobs", test.tiedTo}); got != test.want {
+		if got := d.excuseFor(position{namespace: "jobs", tiedTo: test.tiedTo}); got != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}
-		if got := d.excuseFor(position{"unknown", test.tiedTo}); got != noExcuse {
+		if got := d.excuseFor(position{namespace: "unknown", tiedTo: test.tiedTo}); got != noExcuse {
 			t.Errorf("%s: a namespace with unknown voters has the excuse %q", test.name, got)
+		}
+	}
+}
+
+func TestExcuseBehindAService(t *testing.T) {
+	nodes := []string{"a", "b", "c", "d", "e"}
+	for smallerSide, want := range map[[2]string]excuse{{"a", "b"}: noConnection, {"a", "d"}: noExcuse} {
+		d := damage{voters: threeVoters, systemVoters: nodes}
+		for _, node := range nodes {
+			if !slices.Contains(smallerSide[:], node) {
+				d.cut = append(d.cut, [2]string{smallerSide[0], node}, [2]string{smallerSide[1], node})
+			}
+		}
+		if got := d.excuseFor(position{namespace: "jobs", needsReadyNode: true}); got != want {
+			t.Errorf("without %v: got %q, want %q", smallerSide, got, want)
+		}
+		if got := d.excuseFor(position{namespace: "jobs"}); got != noExcuse {
+			t.Errorf("without %v: a holder that reaches every node has the excuse %q", smallerSide, got)
 		}
 	}
 }
@@ -47,7 +65,7 @@ func TestOutagesFollowTheDamage(t *testing.T) {
 		states = append(states, damage{since: time.Duration(i), down: down, voters: threeVoters})
 	}
 	want := []outage{{noMajority, 1, 3}, {noConnection, 3, 4}, {noMajority, 5, forever}}
-	if got := outagesOf(position{"jobs", []string{"c"}}, states); !slices.Equal(got, want) {
+	if got := outagesOf(position{namespace: "jobs", tiedTo: []string{"c"}}, states); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -29,6 +29,14 @@ func cutOffFollower(w *world) (end func()) {
 	}
 }
 
+// splitCluster separates two voters of a group from all other nodes. The group then works only on the smaller side,
+// and the nodes of the larger side still reach half of their peers.
+func splitCluster(w *world) (end func()) {
+	c, lock := w.cluster, pick(w.rng, w.locks[1:])
+	c.isolate(c.leaderOf(lock), c.followerOf(lock))
+	return c.heal
+}
+
 func breakOneLink(w *world) (end func()) {
 	return w.separateLeaders(w.cluster.cut)
 }

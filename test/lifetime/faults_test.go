@@ -33,6 +33,7 @@ var faults = []fault{
 	{name: "withdrawal-after-loss", run: withdrawAfterLoss},
 	{name: "backup-across-hand-over", run: backUpAcrossHandOvers},
 	lasting("cut-off-follower", cutOffFollower, "nginx-paused"),
+	lasting("split-cluster", splitCluster, ""),
 	lasting("broken-link", breakOneLink, "python-lock-reused"),
 	lasting("one-way-link", breakLinkOneWay, "hint-at-stranger"),
 	lasting("leaderless-group", separateVoters, ""),
