@@ -16,7 +16,8 @@ func (n *Node) Links() *links.Monitor { return &n.core.Links }
 
 func (n *Node) watchLinks(ctx context.Context) {
 	for pause(ctx, nil, n.core.ScaleTimeout(links.Interval)) {
-		for _, group := range n.core.ObserveLinks(n.raftNode.Transport().Links()) {
+		peers := n.raftNode.Transport()
+		for _, group := range n.core.ObserveLinks(peers.Links(), peers.StoppedPeers()) {
 			n.cfg.Logger.Warn().Uint64("group", uint64(group)).
 				Msg("transferring the leadership to a node that reaches more peers; check the network")
 		}
@@ -26,9 +27,11 @@ func (n *Node) watchLinks(ctx context.Context) {
 // ObserveLinks must be called once in each links.Interval. It starts to transfer the groups that a better connected
 // node can lead, and returns them (R39). Each leader decides for itself, because the controller may be on the other
 // side of the broken link.
-func (c *Core) ObserveLinks(view links.View) (transferred []consensus.GroupID) {
+func (c *Core) ObserveLinks(view links.View, stopped []uint64) (transferred []consensus.GroupID) {
 	t := c.Topology()
-	observation := links.Observation{Self: uint64(c.Self), View: view, NeededPeers: c.neededPeers(t)}
+	observation := links.Observation{
+		Self: uint64(c.Self), View: view, StoppedPeers: stopped, Groups: c.placedGroups(t), NeededPeers: c.neededPeers(t),
+	}
 	groups := slices.Sorted(maps.Keys(*c.shards.Load()))
 	observation.ServesData = slices.ContainsFunc(groups, func(id consensus.GroupID) bool {
 		g := c.LocalReplica(id)
@@ -66,6 +69,22 @@ func (c *Core) neededPeers(t *routing.Topology) []uint64 {
 	}
 	slices.Sort(needed)
 	return slices.DeleteFunc(slices.Compact(needed), func(node uint64) bool { return node == uint64(c.Self) })
+}
+
+// placedGroups returns the voters of each group. Those of a data group come from the topology, where a replica that is
+// being added already counts. t may be nil.
+func (c *Core) placedGroups(t *routing.Topology) []links.Group {
+	system := c.LocalReplica(routing.SystemGroup)
+	if t == nil || system == nil {
+		return nil
+	}
+	groups := []links.Group{
+		{ID: uint64(routing.SystemGroup), Voters: routing.NodeNumbers(system.Status().Voters), IsOnAllNodes: true},
+	}
+	for _, g := range t.DataGroups {
+		groups = append(groups, links.Group{ID: g.Group, Voters: g.Replicas})
+	}
+	return groups
 }
 
 // transferToBetterLinked reports whether it has started a transfer of the group.

@@ -19,6 +19,18 @@ func (t *Transport) Links() links.View {
 	return view
 }
 
+// StoppedPeers returns the peers that have refused the last attempt to connect.
+func (t *Transport) StoppedPeers() (stopped []uint64) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for node, p := range t.peers {
+		if p.isRefusing.Load() {
+			stopped = append(stopped, node)
+		}
+	}
+	return stopped
+}
+
 // inboundStreams counts the open request streams of each peer. Pongs need it, so it does not share the mutex of
 // connectionCounter, under which the handler may wait for the disk.
 type inboundStreams struct {

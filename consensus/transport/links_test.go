@@ -2,9 +2,10 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"net"
+	"slices"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,7 +19,7 @@ func TestLinkNeedsBothDirections(t *testing.T) {
 		dial, blocked := cfgs[0].Dialer, cfgs[0].PeerAddresses[3]
 		cfgs[0].Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
 			if addr == blocked {
-				return nil, errors.New("blocked")
+				return nil, syscall.ECONNREFUSED
 			}
 			return dial(ctx, addr)
 		}
@@ -28,8 +29,12 @@ func TestLinkNeedsBothDirections(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		for i, want := range []links.View{{2: 2}, {1: 1, 3: 1}, {2: 2}} {
-			if got := nodes[i].Links(); !maps.Equal(got, want) {
+			got, stopped := nodes[i].Links(), nodes[i].StoppedPeers()
+			if !maps.Equal(got, want) {
 				t.Errorf("node %d has the links %v, want %v", i+1, got, want)
+			}
+			if want := [][]uint64{{3}, nil, nil}[i]; !slices.Equal(stopped, want) {
+				t.Errorf("node %d is refused by %v, want %v", i+1, stopped, want)
 			}
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -30,6 +31,7 @@ type peer struct {
 	handshakeTime   atomic.Int64             // duration of the last handshake, or a lower bound
 	activeLink      atomic.Pointer[peerLink] // nil while there is no link
 	triesPlainText  atomic.Bool              // as long as the certificates do not require TLS
+	isRefusing      atomic.Bool              // nothing listened at the last attempt to connect
 	reportingDrops  atomic.Bool              // a call of PeerUnreachable is queued
 	sentMessages    atomic.Uint64
 	droppedMessages atomic.Uint64
@@ -56,7 +58,18 @@ func (p *peer) newClientConn() (*clientConn, error) {
 	if t.cfg.Certificates.isOptional() && p.triesPlainText.Load() {
 		creds = insecure.NewCredentials()
 	}
-	return newClientConn(t.cfg.Dialer, p.addr, creds)
+	return newClientConn(p.dial, p.addr, creds)
+}
+
+func (p *peer) dial(ctx context.Context, addr string) (net.Conn, error) {
+	dial := p.transport.cfg.Dialer
+	if dial == nil {
+		dial = dialTCP
+	}
+	p.isRefusing.Store(false) // an attempt that gets no response takes long to fail
+	conn, err := dial(ctx, addr)
+	p.isRefusing.Store(errors.Is(err, syscall.ECONNREFUSED))
+	return conn, err
 }
 
 // keepConnected keeps a link to the peer until the peer is removed.

@@ -9,11 +9,8 @@ import (
 // CloseIfCutOff is called with the context and the response header of a request that the cluster could not serve. If
 // this node is cut off, it closes the connection after the response. Behind a TCP balancer, every retry on that
 // connection would return here, until the client's lease expires. m may be nil.
-//
-// No other failure closes a connection. One group without a leader makes all its nodes unready, so a Kubernetes
-// Service may accept no new connection, and the client would lose its locks in the other groups too.
 func (m *Monitor) CloseIfCutOff(ctx context.Context, response http.Header) {
-	if m == nil || !m.IsCutOff() {
+	if m == nil || !m.sendsClientsAway() {
 		return
 	}
 	response.Set("Connection", "close")
@@ -29,7 +26,7 @@ func (m *Monitor) CloseIfCutOff(ctx context.Context, response http.Header) {
 func (m *Monitor) beginSweep(server *http.Server) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.last.ServesData || slices.Contains(m.sweptServers, server) {
+	if m.last.ServesData || m.cutOffFor < cutOffAfter || slices.Contains(m.sweptServers, server) {
 		return false
 	}
 	m.sweptServers = append(m.sweptServers, server)

@@ -37,6 +37,10 @@ const Unreported = -1
 type Observation struct {
 	Self uint64
 	View View
+	// StoppedPeers refuse connections. Any other peer that is not in View may be working beyond a partition.
+	StoppedPeers []uint64
+	// Groups include the system group.
+	Groups []Group
 	// NeededPeers are the peers that count for being cut off.
 	NeededPeers []uint64
 	// ServesData is set if the node reaches the leader of one of its data groups.
@@ -49,6 +53,8 @@ type Monitor struct {
 	last         Observation
 	observations int
 	cutOffFor    int            // observations without most of the needed peers
+	separatedFor map[uint64]int // by group: observations in which its majority may have been beyond a partition
+	canReconnect bool           // a group is separated, and a node on this side is ready for new connections
 	lackingFor   map[uint64]int // by node: observations with fewer links than another node
 	trustedFrom  map[uint64]int // by node: the observation from which its missing links are forgotten
 	moves        map[uint64]move
@@ -72,20 +78,11 @@ func (m *Monitor) Observe(o Observation) {
 	if !o.lacksMostPeers() {
 		m.cutOffFor = 0
 	}
+	m.findSeparatedGroups()
 	m.findLackingNodes()
 	if m.lackingFor[o.Self] == 0 {
 		m.moves = nil
 	}
-}
-
-func (o *Observation) lacksMostPeers() bool {
-	missing := 0
-	for _, peer := range o.NeededPeers {
-		if _, isLinked := o.View[peer]; !isLinked {
-			missing++
-		}
-	}
-	return missing > len(o.NeededPeers)/2
 }
 
 // findLackingNodes compares nodes with each other, and not with the size of the cluster. A dead node costs all others
@@ -112,13 +109,6 @@ func (m *Monitor) findLackingNodes() {
 		}
 	}
 	m.lackingFor = lackingFor
-}
-
-// IsCutOff reports whether this node has no link to most of the peers that it needs.
-func (m *Monitor) IsCutOff() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.cutOffFor >= cutOffAfter
 }
 
 // LacksLinks reports whether a node has fewer links than another one, or recently had. Such a node would give a

@@ -37,10 +37,51 @@ func TestR39OnlyACutOffNodeClosesConnections(t *testing.T) {
 	}
 }
 
+// Node 3 reaches 4 and 5, but not 1 and 2.
+func TestR39NodeIsCutOffFromOneGroup(t *testing.T) {
+	type nodes = []uint64
+	all := nodes{1, 2, 3, 4, 5}
+	for name, tt := range map[string]struct {
+		systemVoters nodes
+		voters       []nodes // of the groups from 1
+		stopped      nodes
+		times        int
+		isCutOff     bool // from group 1
+		want         string
+	}{
+		"majority on this side": {all, []nodes{{1, 3, 4}}, nil, 100, false, ""},
+		"links are reopened":    {all, []nodes{{1, 2, 3}}, nil, cutOffAfter - 1, false, ""},
+		"a peer is ready":       {all, []nodes{{1, 2, 3}, {1, 2, 4}}, nil, cutOffAfter, true, "close"},
+		"this node is ready":    {all, []nodes{{1, 2, 4}, {1, 2, 5}}, nil, cutOffAfter, true, "close"},
+		"no node is ready":      {all, []nodes{{1, 2, 3}, {1, 2, 4}, {1, 2, 5}}, nil, 100, true, ""},
+		"no system group":       {nodes{1, 2, 3}, []nodes{{1, 2, 3}}, nil, 100, true, ""},
+		"no majority anywhere":  {all, []nodes{{1, 2, 3}}, nodes{2}, 100, false, ""},
+	} {
+		o := Observation{Self: 3, View: View{4: 2, 5: 2}, NeededPeers: nodes{1, 2, 4, 5}, StoppedPeers: tt.stopped}
+		o.Groups = []Group{{Voters: tt.systemVoters, IsOnAllNodes: true}, {ID: 9, Voters: nodes{3, 4, 5}}}
+		for i, voters := range tt.voters {
+			o.Groups = append(o.Groups, Group{ID: uint64(i + 1), Voters: voters})
+		}
+		m, header := new(Monitor), http.Header{}
+		for range tt.times {
+			m.Observe(o)
+		}
+		m.CloseIfCutOff(context.Background(), header)
+		if got := header.Get("Connection"); got != tt.want || m.IsCutOffFrom(1) != tt.isCutOff {
+			t.Errorf("%s: Connection is %q, and cut off: %v", name, got, m.IsCutOffFrom(1))
+		}
+		if m.IsCutOffFrom(9) || m.beginSweep(new(http.Server)) {
+			t.Errorf("%s: the holders in a group on this side are disturbed", name)
+		}
+	}
+}
+
 func TestIdleConnectionsStayWhileAGroupWorks(t *testing.T) {
 	m, server := new(Monitor), new(http.Server)
 	for _, servesData := range []bool{false, true, false} {
-		m.Observe(Observation{ServesData: servesData})
+		for range cutOffAfter {
+			m.Observe(Observation{NeededPeers: []uint64{2, 3}, ServesData: servesData})
+		}
 		if first, second := m.beginSweep(server), m.beginSweep(server); first == servesData || second {
 			t.Errorf("serves data: %v: sweeps are %v and %v", servesData, first, second)
 		}

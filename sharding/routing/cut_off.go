@@ -9,7 +9,7 @@ import (
 
 var errCutOff = &api.UnavailableError{
 	RetryAfter: 100 * time.Millisecond,
-	Reason:     "this node is cut off from most of its peers",
+	Reason:     "this node is cut off from most of the nodes that it needs",
 }
 
 // isCutOffRenewal reports whether the request should fail instead of waiting for a leader (R39). A balancer may send
@@ -22,5 +22,5 @@ func (e *LeaderRequest) isCutOffRenewal() bool {
 	case *QueryRequest:
 		_, isRenewal = j.Query.(*shardpb.ChangeTTL)
 	}
-	return isRenewal && e.search.requests.Links.IsCutOff()
+	return isRenewal && e.search.requests.Links.IsCutOffFrom(uint64(e.search.group))
 }

@@ -12,7 +12,7 @@ func (n *simulatedNode) observeLinks() {
 	for _, peer := range n.linkedPeers() {
 		view[uint64(peer.id)] = len(peer.linkedPeers())
 	}
-	for range n.clusterCore.ObserveLinks(view) {
+	for range n.clusterCore.ObserveLinks(view, nil) {
 		n.sim.eventCounts["transfers to better linked nodes"]++
 	}
 	n.scheduleAfter(n.trueTimeUntil(n.localClock()+links.Interval), n.observeLinks)

@@ -89,6 +89,91 @@ func TestR39HolderLeavesACutOffNode(t *testing.T) {
 	})
 }
 
+// planSplit returns a function that separates two voters of the group of jobs from the other nodes, and both sides.
+func (c *virtualCluster) planSplit() (split func(), smaller, larger []*virtualNode) {
+	leader, _ := c.awaitLeader("jobs")
+	larger = c.otherNodes(leader)
+	at := slices.IndexFunc(larger, func(n *virtualNode) bool { return n.hosts("jobs") })
+	smaller = []*virtualNode{leader, larger[at]}
+	larger = slices.Delete(larger, at, at+1)
+	return func() {
+		for _, a := range smaller {
+			for _, b := range larger {
+				c.breakLink(a, b)
+			}
+		}
+	}, smaller, larger
+}
+
+// The nodes of the larger side reach half of their peers, and the balancer chooses them twelve times in a row.
+func TestR39HolderFindsAGroupBeyondAPartition(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 5, func(c *sharding.Config) {
+			c.Cluster.GroupCount, c.Cluster.ReplicationFactor = 3, 3
+		})
+		split, smaller, larger := c.planSplit()
+		var picks atomic.Int64
+		user := c.newBalancedClient(func() *virtualNode {
+			if pick := picks.Add(1); pick <= 12 {
+				return larger[pick%3]
+			}
+			return smaller[1]
+		})
+		defer user.Close()
+		lock, err := user.TryLock(t.Context(), client.Exclusive("jobs/a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * time.Second) // just before the first renewal
+		split()
+		time.Sleep(2 * user.TTL)
+		if err := context.Cause(lock.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// Two machines fail silently, which looks like a partition. The holder has a lock in a group that has lost its
+// majority, and one in a group that works.
+func TestR39HolderSurvivesFailedMachinesBehindAService(t *testing.T) {
+	for _, groups := range []int{3, 10} {
+		t.Run(fmt.Sprint(groups, " groups"), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) { testSurvivesFailedMachines(t, groups) })
+		})
+	}
+}
+
+func testSurvivesFailedMachines(t *testing.T, groups int) {
+	c := newConfiguredCluster(t, 1, 5, func(c *sharding.Config) {
+		c.Cluster.GroupCount, c.Cluster.ReplicationFactor = groups, 3
+	})
+	split, failed, others := c.planSplit()
+	healthy := "jobs"
+	for i := 0; failed[0].hosts(healthy) && failed[1].hosts(healthy); i++ {
+		healthy = fmt.Sprint("team-", i)
+	}
+	user := c.newBalancedClient(func() *virtualNode {
+		if at := slices.IndexFunc(others, (*virtualNode).isReady); at >= 0 {
+			return others[at]
+		}
+		return nil
+	})
+	defer user.Close()
+	var locks []*client.Lock
+	for _, namespace := range []string{healthy, "jobs"} {
+		lock, err := user.TryLock(t.Context(), client.Exclusive(namespace+"/a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		locks = append(locks, lock)
+	}
+	split()
+	time.Sleep(3 * user.TTL)
+	if kept, lost := context.Cause(locks[0].Context()), context.Cause(locks[1].Context()); kept != nil || lost == nil {
+		t.Errorf("the lock in the working group has ended with %v, and the other with %v", kept, lost)
+	}
+}
+
 // While no node is ready, a Service refuses new connections. So failures must leave the client its connection, on
 // which it renews its other leases.
 func TestR39OtherFailuresCloseNothing(t *testing.T) {

@@ -4,13 +4,13 @@ package virtualnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -122,7 +122,7 @@ type Interface struct {
 	hasLostPower atomic.Bool
 }
 
-var errRefused = errors.New("connection refused")
+const errRefused = syscall.ECONNREFUSED
 
 // AttachHost connects a new process, and gives its host power.
 func (n *Network) AttachHost(host string) *Interface {
