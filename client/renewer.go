@@ -21,9 +21,11 @@ const (
 	sleepCheckInterval = time.Second
 	// renewTimeouts is how many nodes that hang fit into half a TTL.
 	renewTimeouts = 6
-	// renewPauses is how many of the longest pauses between two renewals that fail fit into a
-	// TTL, whatever the nodes ask for.
+	// renewPauses is how many of the shortest pauses after a successful renewal fit into a TTL.
 	renewPauses = 10
+	// retryPauses is how many of the longest pauses after a failed renewal fit into a TTL, whatever the nodes ask for. In
+	// a partition, a balancer may send most retries to nodes that cannot serve them.
+	retryPauses = 30
 )
 
 // leaseRenewer keeps the locks of a client: it renews them in batches, and ends
@@ -317,7 +319,7 @@ func (r *leaseRenewer) planRetries(lane *renewalLane, node string, now time.Dura
 // backOff sets the time of a lane's next attempt. r.mu is held.
 func (r *leaseRenewer) backOff(lane *renewalLane, now time.Duration, err error) {
 	lane.failures++
-	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), r.client.ttl()/renewPauses)
+	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), r.client.ttl()/retryPauses)
 }
 
 // applyResult applies the answer about one lock. It returns an error if the keepalive

@@ -203,7 +203,8 @@ class Renewer {
     const { nodes } = this.transport;
     lane.node = nodes.after(failedNode);
     lane.failuresInRow++;
-    lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), this.ttlMs / 10);
+    // In a partition, a balancer may send most retries to nodes that cannot serve them.
+    lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), this.ttlMs / 30);
   }
 }
 
