@@ -100,7 +100,7 @@ test("signal cancels the wait with its reason", async (t) => {
   const reason = new Error("enough");
   const isReason = (error) => error === reason;
   await assert.rejects(client.request(name, { signal: AbortSignal.abort(reason) }, assert.fail), isReason);
-  assert.equal((await client.state(name)).last_token, 0);
+  assert.equal((await client.state(name)).held, false);
 
   await hold(client, name);
   const controller = new AbortController();
