@@ -182,6 +182,7 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	for i, name := range names {
 		wants[i] = o.want(name)
 	}
+	isInDoubt := trackDoubt(c)
 	l, err := lockWithOptionalSlots(ctx, c.TryLock, wants)
 	refusal, isRefused := errors.AsType[*client.Error](err)
 	if isRefused && refusal.Code == api.ModeConflict && o.limit > 0 && len(wants) == 1 {
@@ -192,6 +193,10 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	}
 	if err == nil || o.noWait || isRefused && !errors.Is(err, client.ErrHeld) && !isRetryable(err) {
 		return l, err
+	}
+	if o.latest && !errors.Is(err, client.ErrHeld) && isInDoubt() {
+		// The wait would have a new key, and so cancel a job that has arrived since the try.
+		return nil, err
 	}
 	if isRefused {
 		err = refusal // without the names of the locks
