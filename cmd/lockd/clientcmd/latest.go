@@ -1,35 +1,57 @@
 package clientcmd
 
 import (
+	"context"
 	"errors"
-	"net"
-	"net/http"
-	"sync/atomic"
+	"fmt"
+	"sync"
+	"time"
 
+	"lockd/api"
 	"lockd/client"
 )
 
-// trackDoubt returns a function that reports whether a request of c may have taken effect although it failed. c must
-// not have been used yet.
-func trackDoubt(c *client.Client) (isInDoubt func() bool) {
-	var doubt atomic.Bool
-	observe := c.ObserveCall
-	c.ObserveCall = func(call client.Call) {
-		if call.Err != nil && !hadNoEffect(call.Err) {
-			doubt.Store(true)
+// lockLatest takes one lock with --latest. It does not begin with a try: the wait would then have a second key, which
+// counts as the newest request, and cancels a job that has arrived in between.
+func (o *lockOptions) lockLatest(
+	ctx context.Context, c *client.Client, name string, report func(string),
+) (*client.Lock, error) {
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
+	reporting, stop := context.WithCancel(ctx)
+	defer stop()
+	reporter.Go(func() {
+		if reason := awaitQueue(reporting, c, name); reporting.Err() == nil {
+			report(fmt.Sprintf("waiting for %s: %v", name, reason))
 		}
-		if observe != nil {
-			observe(call)
-		}
+	})
+	wants := []client.Want{o.want(name)}
+	l, err := lockWithOptionalSlots(ctx, c.Lock, wants)
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == api.ModeConflict && o.limit > 0 {
+		wants[0].Resize = true // as in lock
+		return lockWithOptionalSlots(ctx, c.Lock, wants)
 	}
-	return doubt.Load
+	return l, err
 }
 
-func hadNoEffect(err error) bool {
-	if refusal, ok := errors.AsType[*client.Error](err); ok {
-		isRefusal := refusal.Status < http.StatusInternalServerError || refusal.Status == http.StatusServiceUnavailable
-		return isRefusal && refusal.Code != "" // a response without a code is a proxy's
+// awaitQueue waits until a lock has a queue, and returns the refusal that a try would get, or why it cannot tell.
+func awaitQueue(ctx context.Context, c *client.Client, name string) error {
+	const delay = 50 * time.Millisecond // in which a free lock is usually granted
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(delay):
 	}
-	failure, ok := errors.AsType[*net.OpError](err)
-	return ok && failure.Op == "dial"
+	for state, err := range c.Watch(ctx, name) {
+		if err != nil {
+			return err
+		}
+		if state.QueueLength > 0 {
+			return &client.Error{Problem: api.Problem{
+				Code: api.LockHeld, Holders: state.Holders, HoldersCount: state.HoldersCount,
+				ClosedForMillis: state.ClosedForMillis,
+			}}
+		}
+	}
+	return ctx.Err()
 }

@@ -178,11 +178,13 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	if err := o.nodes.checkClient(c); err != nil {
 		return nil, err
 	}
+	if o.latest && len(names) == 1 {
+		return o.lockLatest(ctx, c, names[0], report)
+	}
 	wants := make([]client.Want, len(names))
 	for i, name := range names {
 		wants[i] = o.want(name)
 	}
-	isInDoubt := trackDoubt(c)
 	l, err := lockWithOptionalSlots(ctx, c.TryLock, wants)
 	refusal, isRefused := errors.AsType[*client.Error](err)
 	if isRefused && refusal.Code == api.ModeConflict && o.limit > 0 && len(wants) == 1 {
@@ -193,10 +195,6 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	}
 	if err == nil || o.noWait || isRefused && !errors.Is(err, client.ErrHeld) && !isRetryable(err) {
 		return l, err
-	}
-	if o.latest && !errors.Is(err, client.ErrHeld) && isInDoubt() {
-		// The wait would have a new key, and so cancel a job that has arrived since the try.
-		return nil, err
 	}
 	if isRefused {
 		err = refusal // without the names of the locks
