@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -44,6 +43,7 @@ type acquisition struct {
 	callerCtx  context.Context // of the call; the Lock's context is derived from it
 	generation *generation
 	workDone   <-chan struct{} // see Lock
+	options    Options         // with the client's defaults
 	wants      []Want
 	names      []api.LockName
 	plan       waitPlan
@@ -56,11 +56,17 @@ type acquisition struct {
 
 	key         string
 	nextRequest *time.Timer
-	openNodes   []string // of the requests under the key that have no answer yet
-	wasReached  bool     // a node may have got a request
-	refusal     error    // the last one, which names the holders
-	failures    int      // in a row
-	lastErr     error    // the last failure
+	wantsSpare  *time.Timer     // fires when a second request is due for which the call has no spare yet
+	hasSpare    bool            // the call may have two requests open
+	turnDone    func()          // ends the turn of a try; nil outside one
+	overshoots  bool            // a request lasts longer than the wait
+	open        []openRequest   // under the key, the oldest first
+	withdrawal  <-chan struct{} // is closed when the key is withdrawn; nil if there is no withdrawal
+	wasReached  bool            // a node may have got a request
+	refusal     error           // the last one, which names the holders
+	failures    int             // in a row
+	servedAt    time.Duration   // when a node last seemed to have the call in its queue, or the call began
+	lastErr     error           // the last failure
 	lastErrAt   time.Duration
 	nodeErrs    nodeFailures
 
@@ -72,23 +78,29 @@ type acquisition struct {
 	confirmedAt time.Duration // until then, the key was certainly not superseded
 }
 
-// acquireAnswer is the answer to one request.
-type acquireAnswer struct {
-	grant  *api.Grant
-	key    string
-	node   string // that was asked
+// openRequest is a request that has no response yet.
+type openRequest struct {
+	node   string
 	sentAt time.Duration
-	err    error
 }
 
-// acquire takes locks for Lock and TryLock. maxWait 0 waits as long as ctx.
+// acquireAnswer is the answer to one request.
+type acquireAnswer struct {
+	grant   *api.Grant
+	key     string
+	request openRequest
+	sentAt  time.Duration // on the client's clock, for the validity of the grant
+	err     error
+}
+
+// acquire takes locks for Lock and TryLock. The options have the client's defaults.
 func (c *Client) acquire(
-	ctx context.Context, g *generation, wants []Want, maxWait time.Duration, workDone <-chan struct{},
+	ctx context.Context, g *generation, o Options, wants []Want, workDone <-chan struct{},
 ) (*Lock, error) {
 	if len(wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
-	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, wants: wants}
+	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, options: o, wants: wants}
 	for _, w := range wants {
 		name, err := ParseName(w.Name)
 		if err != nil {
@@ -96,7 +108,7 @@ func (c *Client) acquire(
 		}
 		a.names = append(a.names, name)
 	}
-	if err := checkWants(wants); err != nil {
+	if err := cmp.Or(checkWants(wants), o.check()); err != nil {
 		return nil, a.describe(err)
 	}
 	c.awaitFirstNode(ctx)
@@ -106,10 +118,7 @@ func (c *Client) acquire(
 		return nil, a.describe(err)
 	}
 	now := c.clock()
-	a.plan = planWait(ctx, now, maxWait)
-	if a.supersedes() {
-		a.plan = a.plan.withShortRequests()
-	}
+	a.plan = planWait(ctx, now, o.MaxWait)
 	if c.Hold > 0 {
 		c.batcher.callsWithHold.Add(1)
 		defer c.batcher.callsWithHold.Add(-1)
@@ -119,8 +128,11 @@ func (c *Client) acquire(
 	case l != nil || err != nil:
 	case a.doubt != nil:
 		l, err = a.acquireInDoubt()
+	case a.supersedes():
+		ordered := a // only this copy escapes to the heap
+		l, err = ordered.acquireInOrder()
 	default:
-		l, err = a.attempt(a.plan)
+		l, err = a.attemptInTurn(a.plan)
 	}
 	if err != nil {
 		return nil, a.describe(err)
@@ -143,10 +155,14 @@ func checkWants(wants []Want) error {
 
 // takeOrdinaryRoute acquires the locks with requests of their own.
 func (a *acquisition) takeOrdinaryRoute() (*Lock, error) {
-	a.key, a.answers, a.returned = rand.Text(), make(chan acquireAnswer), make(chan struct{})
+	a.answers, a.returned = make(chan acquireAnswer), make(chan struct{})
 	a.requestCtx, a.cancelRequests = context.WithCancel(context.WithoutCancel(a.callerCtx))
 	l, err := a.run()
 	close(a.returned)
+	a.endTurn()
+	if a.hasSpare {
+		<-a.client.crowd.spares
+	}
 	if err != nil {
 		a.cancelRequests()
 		return nil, err
@@ -179,14 +195,30 @@ func planWait(ctx context.Context, now, maxWait time.Duration) waitPlan {
 
 // run sends requests until one brings the locks or a certain refusal.
 func (a *acquisition) run() (*Lock, error) {
-	timeout := time.After(a.plan.end - a.client.clock() + noAnswerTimeout)
-	a.nextRequest = time.NewTimer(0)
+	now := a.client.clock()
+	end, timeout := time.NewTimer(a.plan.end-now), time.After(a.plan.end-now+noAnswerTimeout)
+	defer end.Stop()
+	a.servedAt, a.nextRequest, a.wantsSpare = now, time.NewTimer(0), time.NewTimer(endlessWait)
 	defer a.nextRequest.Stop()
+	defer a.wantsSpare.Stop()
+	var spares chan<- struct{} // nil unless the call waits for one
 	for {
 		select {
 		case <-a.nextRequest.C:
+			if err := a.awaitTurnToTry(); err != nil {
+				return nil, a.giveUp(a.explain(err))
+			}
 			if err := a.sendIfRemembered(); err != nil {
 				return nil, a.giveUp(err)
+			}
+		case <-a.wantsSpare.C:
+			if !a.hasSpare {
+				spares = a.client.crowd.spares
+			}
+		case spares <- struct{}{}:
+			spares, a.hasSpare = nil, true
+			if len(a.open) == 1 {
+				a.nextRequest.Reset(0)
 			}
 		case answer := <-a.answers:
 			a.wasReached = a.wasReached || !errors.As(answer.err, new(unsentError))
@@ -194,10 +226,17 @@ func (a *acquisition) run() (*Lock, error) {
 			if answer.key != a.key {
 				continue // of a key that was given up
 			}
-			i := slices.Index(a.openNodes, answer.node)
-			a.openNodes = slices.Delete(a.openNodes, i, i+1)
+			i := slices.Index(a.open, answer.request)
+			a.open = slices.Delete(a.open, i, i+1)
+			if len(a.open) == 0 {
+				a.endTurn()
+			}
 			if l, err := a.handleAnswer(answer); l != nil || err != nil {
 				return l, err
+			}
+		case <-end.C:
+			if a.refusal != nil && a.overshoots {
+				return nil, a.giveUp(a.refusal)
 			}
 		case <-timeout:
 			return nil, a.giveUp(a.explain(errNoAnswer))
@@ -206,8 +245,8 @@ func (a *acquisition) run() (*Lock, error) {
 		case <-a.callerCtx.Done():
 			if a.plan.end <= a.client.clock() && a.refusal == nil && a.lastErr == nil {
 				// The refusal was due before the deadline: the nodes hang.
-				for _, node := range a.openNodes {
-					a.client.nodes.noteFailure(a.client.clock(), node, true)
+				for _, request := range a.open {
+					a.client.nodes.noteFailure(a.client.clock(), request.node, true)
 				}
 			}
 			return nil, a.giveUp(a.explain(a.callerCtx.Err()))
@@ -222,6 +261,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	err := answer.err
 	if err == nil {
 		if l := a.newLock(answer.grant, answer.sentAt, now, false); l != nil {
+			a.avoidOvertakenNodes(answer, now)
 			return l, nil
 		}
 		err = errTooLate
@@ -229,8 +269,8 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	isHeld := errors.Is(err, ErrHeld)
 	switch {
 	case isHeld:
-		a.refusal = err
-		a.nodeErrs.forget(answer.node)
+		a.refusal, a.servedAt = err, now
+		a.nodeErrs.forget(answer.request.node)
 		a.noteStillWaiting(answer.sentAt, now)
 	case errors.Is(err, ErrLost) && a.supersedes():
 		// Under a new key, the request would supersede those that have come since.
@@ -238,44 +278,36 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	case errors.Is(err, ErrLost):
 		// The locks were granted, and expired before the answer arrived. The key stands
 		// for that grant.
-		a.key, a.openNodes = rand.Text(), nil
+		a.key, a.open = rand.Text(), nil
+		a.endTurn()
 	case !isRetryable(err):
 		return nil, a.refuse(err)
 	default:
 		a.lastErr, a.lastErrAt = err, now
 		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
+		a.warnOfOutage(answer, now)
 	}
-	if a.refusal == nil && len(a.openNodes) == 0 && a.nodeErrs.all(a.client.nodes.all(), isClientCertificateRefused) {
+	if a.refusal == nil && len(a.open) == 0 && a.nodeErrs.all(a.client.nodes.all(), isClientCertificateRefused) {
 		return nil, a.giveUp(a.nodeErrs.explain(err)) // as final as a 401; an unlimited wait would hang silently
 	}
-	if len(a.openNodes) == 0 && a.client.areAllForeign(a.nodeErrs) {
+	if len(a.open) == 0 && a.client.areAllForeign(a.nodeErrs) {
 		return nil, a.giveUp(newWrongClusterError(a.nodeErrs.explain(err)))
 	}
-	if a.refusal != nil && a.plan.isOver(now) {
+	if a.refusal != nil && a.plan.isOver(answer.request.sentAt, now) {
 		if isHeld {
 			return nil, a.refuse(err)
 		}
 		return nil, a.giveUp(a.refusal)
 	}
-	if a.closedAnswers > 0 && len(a.openNodes) == 0 {
+	if a.closedAnswers > 0 && len(a.open) == 0 {
 		// One node may be behind the others, so each gets its turn, without the pause that it asks for.
 		if a.closedAnswers >= len(a.client.nodes.all()) {
 			return nil, err
 		}
 		err = nil
 	}
-	hasWaited := now-answer.sentAt > callTimeout
-	switch open := len(a.openNodes); {
-	case isHeld && open > 0, hasWaited && open > 1:
-		return nil, nil // the others keep the place in the queue
-	case hasWaited:
-		// It is no failure if a proxy ends each request after a while. The next one must
-		// follow at once to keep the place.
-		a.failures = 0
-	}
-	a.failures++
-	a.nextRequest.Reset(a.client.pauseAfter(a.failures, err))
+	a.planRetry(err, now-answer.sentAt > callTimeout)
 	return nil, nil
 }
 
@@ -305,9 +337,10 @@ func (a *acquisition) isClosedThroughout(err error) bool {
 }
 
 // refuse returns the refusal that ends the acquisition. Only an open request could still
-// be granted.
+// be granted, or the copy that orders a superseding call.
 func (a *acquisition) refuse(err error) error {
-	if len(a.openNodes) == 0 {
+	mayHaveCopy := a.supersedes() && a.plan.requestWait > 0 && errors.Is(err, ErrHeld)
+	if len(a.open) == 0 && !mayHaveCopy {
 		return err
 	}
 	return a.giveUp(err)
@@ -324,70 +357,10 @@ func (a *acquisition) explain(reason error) error {
 	return reason // the last requests have waited in the queue
 }
 
-// acquireRequest returns the request of the present key.
-func (a *acquisition) acquireRequest(wait time.Duration) *Request {
-	c := a.client
-	options := api.AcquireOptions{TTL: c.initialTTL().String(), Owner: c.Owner, Wait: wait.String(), Metadata: c.Metadata}
-	modes := make([]api.RequestedMode, len(a.wants))
-	for i, w := range a.wants {
-		modes[i] = api.RequestedMode{
-			Mode: w.Mode, Permits: w.Permits, Limit: w.Limit, Resize: w.Resize, Slots: w.Slots,
-			Pool: api.ListOf(w.Pool.Names()...),
-		}
-	}
-	needsOwnRoute := a.wants[0].Resize || a.supersedes() // a multi-lock can do neither
-	if len(a.names) == 1 && (survivesProxies(a.names[0]) || needsOwnRoute) {
-		body := &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0], Supersede: a.supersedes()}
-		return newLockRequest(a.names[0], "acquire", a.key, body)
-	}
-	body := &api.MultilockRequest{AcquireOptions: options}
-	for i, name := range a.names {
-		body.Locks = append(body.Locks, api.RequestedLock{LockName: name, RequestedMode: modes[i]})
-	}
-	r := &Request{Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body}
-	if len(a.names) == 1 {
-		r.namespace = a.names[0].Namespace
-	}
-	return r
-}
-
-// sendRequest sends the request once more, and plans the next time. It asks a node that
-// has none of the open requests: the others may hang or fail.
-func (a *acquisition) sendRequest() {
-	r := a.acquireRequest(a.plan.requestWait)
-	now, nodes := a.client.clock(), a.client.nodes
-	namespace := r.namespace
-	if a.hasHintFailed {
-		namespace = ""
-	}
-	node := nodes.choose(now, namespace, a.openNodes)
-	at, more := a.plan.nextRequest(now, len(a.openNodes) == 0)
-	a.openNodes = append(a.openNodes, node)
-	if !slices.ContainsFunc(a.openNodes, nodes.isNamed) {
-		// A silent hint looks like a wait in the queue. So the request stays open and keeps its place,
-		// and a configured node gets it too.
-		at, more = now+hintTimeout, true
-	}
-	if more {
-		a.nextRequest.Reset(at - now)
-	}
-	go a.send(node, r)
-}
-
-// send sends one request to a node and delivers its answer.
-func (a *acquisition) send(node string, r *Request) {
-	answer := acquireAnswer{grant: &api.Grant{}, key: r.IdempotencyKey, node: node}
-	answer.sentAt, answer.err = a.client.sendTo(a.requestCtx, node, r, a.plan.requestWait+callTimeout, answer.grant)
-	select {
-	case a.answers <- answer:
-	case <-a.returned: // another request was answered with the same grant
-	}
-}
-
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
 func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
 	l := &Lock{
-		client: a.client, names: a.names, lease: grant.Lease, ttl: a.client.ttl(), workDone: a.workDone,
+		client: a.client, names: a.names, lease: grant.Lease, ttl: a.options.TTL, workDone: a.workDone,
 		isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
@@ -395,83 +368,10 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 		return nil
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, Want.allowsOtherHolders)
-	l.holdUntil, l.hasLongTTL = now+a.client.Hold, a.client.Hold > l.ttl
-	l.tokens = []uint64{grant.Token}
-	if len(a.names) > 1 || len(grant.Grants) > 0 {
-		l.tokens = make([]uint64, len(a.names))
-		for i, granted := range grant.Grants[:min(len(grant.Grants), len(a.names))] {
-			l.tokens[i] = granted.Token
-		}
-	}
+	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl
+	l.tokens = tokensOf(grant, len(a.names))
 	l.setSlots(grant)
 	l.ctx, l.cancel = context.WithCancelCause(a.callerCtx)
 	a.client.renewer.add(l)
 	return l
-}
-
-const (
-	// maxRequestWait is how long one request waits at most. Many proxies end a request
-	// after a minute.
-	maxRequestWait = 50 * time.Second
-	// repeatInterval is how long after the last request the next one is sent. So two
-	// requests are open at any time, at different nodes, and one of them keeps the place
-	// in the queue if the other one's node fails. With two nodes, each is asked again
-	// before its last request has ended.
-	repeatInterval = maxRequestWait/2 - time.Second
-	// aloneInterval takes its place while only one request is open, whose node may hang.
-	aloneInterval = 3 * time.Second
-	// repeatSlack merges the last two requests if the last one would follow soon.
-	repeatSlack = 5 * time.Second
-)
-
-// waitPlan divides a wait into requests that overlap. All of them have the same wait,
-// because a repeated request must be the same, and the last one ends with the whole
-// wait: so its refusal is certain, and no grant can follow it.
-type waitPlan struct {
-	requestWait time.Duration
-	end         time.Duration // on the client's clock
-
-	hasShortRequests bool // see shortRequestWait
-}
-
-// newWaitPlan plans a wait that begins now.
-func newWaitPlan(now, total time.Duration) waitPlan {
-	p := waitPlan{requestWait: total, end: now + total}
-	if total > 2*aloneInterval {
-		p.requestWait = min(total*2/3, maxRequestWait)
-	}
-	p.requestWait = p.requestWait.Truncate(time.Millisecond)
-	return p
-}
-
-// rest plans what is left of the wait.
-func (p waitPlan) rest(now time.Duration) waitPlan {
-	start := min(now, p.end)
-	return newWaitPlan(start, p.end-start)
-}
-
-// nextRequest returns when to send the next request after one that is sent now, and
-// whether there is a next one. isAlone tells that no other request is open.
-func (p waitPlan) nextRequest(now time.Duration, isAlone bool) (at time.Duration, more bool) {
-	interval := repeatInterval
-	if p.hasShortRequests {
-		interval = shortRepeatInterval
-	}
-	if isAlone {
-		interval = aloneInterval
-	}
-	last := p.end - p.requestWait
-	if last <= now {
-		return 0, false
-	}
-	if last <= now+interval+repeatSlack {
-		return last, true
-	}
-	return now + interval, true
-}
-
-// isOver reports whether a request that was refused now was the last one. One that does not wait always is.
-func (p waitPlan) isOver(now time.Duration) bool {
-	const clockError = 50 // a node's clock may run 2 % faster
-	return p.requestWait == 0 || now+p.requestWait/clockError >= p.end
 }

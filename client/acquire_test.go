@@ -114,9 +114,9 @@ func testWaitKeepsItsPlace(t *testing.T, free time.Duration) {
 				if f.elapsed() != free {
 					t.Errorf("granted after %v", f.elapsed())
 				}
-				every := repeatInterval
+				every := (maxRequestWait - maxOverlap) / 2
 				if cutAt != 0 {
-					every = min(cutAt/2, repeatInterval) // two are open at any time
+					every = min(cutAt/2, every) // two are open at any time
 				}
 				if n, most := len(f.sent("acquire")), int(free/every)+2; n > most {
 					t.Errorf("%d requests, want at most %d", n, most)

@@ -16,10 +16,11 @@ const maxBatchedNameBytes = 128 + 512
 
 // isBatchable reports whether a batch can carry the acquisition. A name that is too long could get the whole batch
 // refused, and JSON would turn one that is not UTF-8 into the name of another lock. Pools could make the body too
-// large. A superseding call must not use several keys, as a call in doubt does.
+// large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
+// own terms.
 func (a *acquisition) isBatchable() bool {
 	want := &a.wants[0]
-	if len(a.wants) > 1 || want.Resize || want.Pool.isSet || a.supersedes() {
+	if len(a.wants) > 1 || want.Resize || want.Pool.isSet || a.supersedes() || !a.options.hasTermsOf(a.client) {
 		return false
 	}
 	return len(want.Name) <= maxBatchedNameBytes+1 && utf8.ValidString(want.Name)
@@ -173,7 +174,7 @@ func (c *Client) releaseInBatch(ctx context.Context, held heldLock, lockDelay, n
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deadline-c.clock())
 	defer cancel()
-	err := c.release(ctx, []api.LockName{held.name}, held.lease, lockDelay)
+	err := c.release(ctx, []api.LockName{held.name}, []uint64{held.token}, held.lease, lockDelay)
 	if isInDoubt && errors.Is(err, ErrLost) {
 		return fmt.Errorf("%w, and now %v", errReleaseInDoubt, err)
 	}
@@ -201,7 +202,7 @@ func (c *Client) awaitRelease(call *batchCall, now, deadline time.Duration) (isC
 		case <-timeout:
 			c.batcher.noteSilence(call, c.clock())
 			c.batcher.drop(call)
-			c.closeIdleConnections()
+			c.closeIdleConnections(false)
 			return false, cmp.Or(failure, errSilentNode)
 		}
 	}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -129,7 +130,7 @@ func (a *acquisition) acquireInDoubt() (*Lock, error) {
 		if a.mayBeOwnGrant(err) {
 			a.doubt() // the release hands the lock to the queue
 		}
-		l, err = a.attempt(a.plan.rest(a.client.clock()))
+		l, err = a.attemptInTurn(a.plan.rest(a.client.clock()))
 	}
 	if !a.mayBeOwnGrant(err) {
 		return l, err
@@ -140,13 +141,13 @@ func (a *acquisition) acquireInDoubt() (*Lock, error) {
 	if a.generation.err(a.callerCtx) != nil {
 		return nil, err
 	}
-	return a.attempt(a.plan.rest(a.client.clock())) // the refusal may be older than the release
+	return a.attemptInTurn(a.plan.rest(a.client.clock())) // the refusal may be older than the release
 }
 
 // attempt takes the ordinary route with a key of its own.
 func (a *acquisition) attempt(plan waitPlan) (*Lock, error) {
 	ordinary := *a // only this copy escapes to the heap
-	ordinary.plan = plan
+	ordinary.plan, ordinary.key = plan, rand.Text()
 	return ordinary.takeOrdinaryRoute()
 }
 

@@ -3,6 +3,7 @@ package client
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -142,6 +143,12 @@ func (f *batchCluster) applyOrdinary(r *fakeRequest) any {
 	f.stateMu.Lock()
 	defer f.stateMu.Unlock()
 	parts := strings.Split(r.URL.Path, "/")
+	if r.URL.Path == "/v1/multilock/release" { // of all locks of a lease
+		var release api.ReleaseRequest
+		f.decode(r, &release)
+		maps.DeleteFunc(f.holders, func(_ api.LockName, holder api.BatchResult) bool { return holder.Lease == release.Lease })
+		return struct{}{}
+	}
 	if len(parts) != 7 {
 		return problem(http.StatusBadRequest, "invalid_request")
 	}

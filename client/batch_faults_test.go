@@ -119,7 +119,7 @@ func TestLeaderlessGroupDelaysNoOther(t *testing.T) {
 			t.Errorf("another group has waited until %v, or was not batched", f.elapsed())
 		}
 		running.Wait()
-		if want := 1500 * time.Millisecond; f.elapsed() != want {
+		if want := hedgeDelay + 1500*time.Millisecond; f.elapsed() != want {
 			t.Errorf("the queued calls have left for the ordinary route after %v, want %v", f.elapsed(), want)
 		}
 	})
@@ -139,7 +139,7 @@ func TestHungNodeDelaysQueuedCallsOnce(t *testing.T) {
 		if cycle(t, c, "a/later"); f.elapsed() != before {
 			t.Errorf("a call has waited behind a node that is known to hang")
 		}
-		if running.Wait(); f.elapsed() > callTimeout+2*minRetryPause {
+		if running.Wait(); f.elapsed() > hedgeDelay+2*minRetryPause {
 			t.Errorf("the calls took %v", f.elapsed())
 		}
 		f.wantAllFree()

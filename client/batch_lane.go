@@ -62,9 +62,10 @@ type batch struct {
 type batchResponse struct {
 	results    []api.BatchResult // one for each call, unless err is set
 	err        error
+	node       string
 	sentAt     time.Duration
 	answeredAt time.Duration
-	wasResent  bool // by the HTTP client, after a connection broke
+	wasResent  bool // to a second node, or by the HTTP client after a connection broke
 }
 
 // newBatch gives calls a lane and a node. b.mu is held.
@@ -114,7 +115,8 @@ func (b *batcher) send(sent *batch) {
 	c := b.client
 	ctx, node, request := sent.firstCtx, sent.firstNode, c.newBatchRequest(sent)
 	for failures := 1; ; failures++ {
-		response := c.sendBatchTo(ctx, node, request, sent.calls)
+		response := c.sendBatchHedged(ctx, node, request, sent.calls)
+		node = response.node
 		failure := b.handleResponse(sent, node, &response)
 		if failure == nil {
 			return
@@ -136,6 +138,25 @@ func (b *batcher) send(sent *batch) {
 	}
 }
 
+// sendBatchHedged is sendBatchTo, but does not depend on one node. To a lane, the second request is a copy (R31).
+func (c *Client) sendBatchHedged(ctx context.Context, node string, request *Request, calls []*batchCall) batchResponse {
+	if !c.nodes.isNamed(node) {
+		return c.sendBatchTo(ctx, node, request, calls) // which gives a hint little time
+	}
+	var unavailable atomic.Int32
+	response, isHedged := hedge(ctx, c, node, hedgeDelay, func(ctx context.Context, node string) (batchResponse, bool) {
+		r := c.sendBatchTo(ctx, node, request, calls)
+		if r.isUnavailable() {
+			unavailable.Add(1)
+		}
+		isOpen := func(result api.BatchResult) bool { return !result.IsFinal() }
+		return r, r.err == nil && !slices.ContainsFunc(r.results, isOpen)
+	})
+	// The other request may have applied operations, unless both were refused alike.
+	response.wasResent = response.wasResent || isHedged && unavailable.Load() < 2
+	return response
+}
+
 func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request, calls []*batchCall) batchResponse {
 	timeout := callTimeout
 	if !c.nodes.isNamed(node) {
@@ -152,7 +173,8 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 		err = &Error{api.Problem{Status: http.StatusOK, Detail: "the response is not that of the batch"}}
 	}
 	return batchResponse{
-		results: body.Results, err: err, sentAt: sentAt, answeredAt: c.clock(), wasResent: connections.Load() > 1,
+		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(),
+		wasResent: connections.Load() > 1,
 	}
 }
 
@@ -161,6 +183,12 @@ func matchesCalls(results []api.BatchResult, calls []*batchCall) bool {
 	return slices.EqualFunc(results, calls, func(result api.BatchResult, call *batchCall) bool {
 		return call.operation.Op == api.BatchRelease || result.Code != "" || result.Lease != ""
 	})
+}
+
+// isUnavailable reports whether the node has carried out no operation, for lack of a leader.
+func (r *batchResponse) isUnavailable() bool {
+	isOther := func(result api.BatchResult) bool { return result.Code != api.Unavailable }
+	return !r.wasResent && (codeOf(r.err) == api.Unavailable || r.err == nil && !slices.ContainsFunc(r.results, isOther))
 }
 
 // leavesDoubt reports whether the send may have applied an operation without returning its result.

@@ -314,6 +314,12 @@ func (b *batcher) noteContention(name api.LockName, now time.Duration) {
 	b.contended[name] = now + contentionPause
 }
 
+func (b *batcher) isContended(name api.LockName, now time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return now < b.contended[name]
+}
+
 // noteGroup records the group that a result has named for a namespace of the queue from. b.mu is held.
 func (b *batcher) noteGroup(from *batchQueue, namespace string, group uint64) {
 	q := b.byGroup[group]

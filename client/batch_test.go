@@ -196,8 +196,9 @@ func TestTimeInABatchCountsAgainstMaxWait(t *testing.T) {
 			return failAll(b, api.LockHeld)
 		}
 		cycle(t, c, "a/x")
-		if body := f.sent("acquire")[0].body; !strings.Contains(body, `"wait":"3s"`) {
-			t.Errorf("got %s, want a wait of 3s", body)
+		want := fmt.Sprintf(`"wait":"%v"`, newWaitPlan(0, 3*time.Second).requestWait)
+		if body := f.sent("acquire")[0].body; !strings.Contains(body, want) {
+			t.Errorf("got %s, want the first request of a wait of 3s", body)
 		}
 	})
 }
@@ -272,7 +273,7 @@ func TestRefusedReleaseTakesTheOrdinaryRoute(t *testing.T) {
 
 		l = take(t, c, "a/y")
 		f.give("a/y", l.Lease()) // acquired again, with another token, by a request that publishes a value
-		if err := l.Unlock(); err != nil || f.tokenOf("a/y") != 0 {
+		if err := l.Unlock(); !errors.Is(err, ErrLost) || f.tokenOf("a/y") != 0 {
 			t.Errorf("got %v, and the holder %d", err, f.tokenOf("a/y"))
 		}
 	})

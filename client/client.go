@@ -21,9 +21,10 @@
 //     differ in speed; the time during which the machine sleeps counts;
 //   - all locks of a Client are renewed together, by one request in each third of
 //     the TTL;
-//   - a request that waits is repeated under the same Idempotency-Key, at another
-//     node, before it ends. So it keeps its place in the queue for any time,
-//     whatever happens to connections, proxies and nodes;
+//   - a request that waits is repeated under the same Idempotency-Key before it
+//     ends. So it keeps its place in the queue for any time;
+//   - a crowd of calls for one lock needs only a few dozen connections, and never
+//     takes the one for renewals;
 //   - concurrent calls for single locks share requests, without waiting for a timer;
 //   - each Lock has a lease of its own, which ends when the Lock is released.
 //
@@ -82,19 +83,25 @@ type Client struct {
 	// hop by sending requests to the leader that a node names, once it has confirmed that the address
 	// belongs to the same cluster. New sets it unless LOCKD_IGNORE_LEADER_HINTS is empty, 0 or false.
 	IgnoreLeaderHints bool
+	// ShuffleAddrs has the client use its addresses in a random order, so that a fleet spreads over the nodes. New sets
+	// it unless LOCKD_SHUFFLE_ADDRS is empty, 0 or false.
+	ShuffleAddrs bool
+	// NoLocalQueue sends every call to the cluster immediately, whatever number of connections that takes. By default,
+	// 32 calls wait there for one lock, and further ones wait in the client, where other clients can overtake them.
+	NoLocalQueue bool
 	// HTTPClient sends the requests. It should have no Timeout, and follows no redirects.
 	// Nil stands for a client that fits, with the certificates of Credentials. Only that one
 	// treats each address of a DNS name as a node.
 	HTTPClient *http.Client
 	// ObserveCall is called after each request to a node, from many goroutines at
 	// the same time, and should return soon. It may be nil. Probes of a leader's address are not reported, nor
-	// are batches at nodes that take none.
+	// are batches at nodes that take none, or a request that is cancelled because another node was faster.
 	ObserveCall func(Call)
 	// ObserveTokenExpiry is called, in the same way, after each answer that tells when the access
 	// token ends. Nodes tell that in its last 14 days.
 	ObserveTokenExpiry func(time.Time)
-	// ObserveWarning is called, in the same way, with a problem that fails no call, such as addresses that lead to
-	// two clusters. If it is nil, warnings go to package log.
+	// ObserveWarning is called, in the same way, with a problem that fails no call, such as nodes that stay
+	// unreachable, or addresses that lead to two clusters. If it is nil, warnings go to package log.
 	ObserveWarning func(text string)
 
 	nodes      *nodeList
@@ -109,6 +116,11 @@ type Client struct {
 	batcher    *batcher
 	cleanups   backgroundCalls // requests that outlive the call that began them
 	probes     backgroundCalls // of leader hints
+
+	crowd             *crowd
+	supersedeLines    supersedeLines
+	shuffleOnce       sync.Once
+	nextOutageWarning atomic.Int64 // on the client's clock
 
 	firstCluster        atomic.Pointer[clusterSighting]
 	foreignStreak       atomic.Int64 // responses since the last one of the wanted cluster
@@ -142,12 +154,13 @@ func New(addrs ...string) *Client {
 	c := &Client{
 		Owner:       fmt.Sprintf("%s on %s", filepath.Base(os.Args[0]), host),
 		nodes:       newNodeList(addrs),
+		crowd:       newCrowd(),
 		clock:       newClock(),
 		lookupIP:    lookupIP,
 		Credentials: CredentialsFromEnvironment(),
 		ClusterID:   os.Getenv("LOCKD_CLUSTER_ID"),
 	}
-	c.IgnoreLeaderHints = ignoreLeaderHintsFromEnvironment()
+	c.IgnoreLeaderHints, c.ShuffleAddrs = isSwitchedOn("LOCKD_IGNORE_LEADER_HINTS"), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
 	if err != nil {
 		c.addrErr = fmt.Errorf("%s: %w", source, err)
 	}
@@ -167,7 +180,7 @@ func (c *Client) Check() error {
 	if _, err := c.wantedCluster(); err != nil {
 		return err
 	}
-	if _, err := c.httpClient(""); err != nil {
+	if _, err := c.httpClient(connectionPool{}); err != nil {
 		return err
 	}
 	_, err := c.accessToken()
@@ -197,11 +210,11 @@ func (c *Client) initialTTL() time.Duration {
 // was over. The error also is that of ctx if ctx has ended, and ErrClosed after Close.
 // It is ErrSuperseded if a newer call has taken the place of a Want with Supersede.
 func (c *Client) Lock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, c.generation.Load(), wants, c.MaxWait, nil)
+	return c.LockWith(ctx, Options{}, wants...)
 }
 
 // TryLock takes all locks, or returns ErrHeld if others hold one of them. It gives
 // up after a few seconds if no node answers.
 func (c *Client) TryLock(ctx context.Context, wants ...Want) (*Lock, error) {
-	return c.acquire(ctx, &generation{ctx: context.Background()}, wants, noWait, nil) // no wait for Close to cancel
+	return c.TryLockWith(ctx, Options{}, wants...)
 }

@@ -57,15 +57,17 @@ func (c *Client) Close() error {
 	held := c.renewer.heldLocks()
 	closed.waits.Unlock()
 	c.stopWork(held)
-	var errs []error
-	for _, l := range held {
-		errs = append(errs, l.Unlock())
+	errs := make([]error, len(held))
+	var releases sync.WaitGroup
+	for i, l := range held {
+		releases.Go(func() { errs[i] = l.Unlock() }) // concurrent calls share batches and connections
 	}
+	releases.Wait()
 	c.cleanups.Wait()
 	c.nodes.cancelProbes()
 	c.probes.Wait()
 	c.stopLookups()
-	c.closeIdleConnections()
+	c.closeIdleConnections(true)
 	return errors.Join(errs...)
 }
 
@@ -75,15 +77,14 @@ func (c *Client) stopWork(locks []*Lock) {
 	for _, l := range locks {
 		l.cancel(nil)
 	}
-	timeout := time.After(c.ttl())
+	began := c.clock()
 	for _, l := range locks {
 		if l.workDone == nil {
 			continue
 		}
 		select {
 		case <-l.workDone:
-		case <-timeout:
-			return
+		case <-time.After(began + l.ttl - c.clock()):
 		}
 	}
 }

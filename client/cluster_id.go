@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"log"
 	"net/http"
 	"strings"
 
@@ -100,9 +99,5 @@ func (c *Client) warnOfSecondCluster(node, cluster string) {
 	}
 	text := fmt.Sprintf("two clusters have responded, %.64q at %s and %.64q at %s; unless one has replaced the other, "+
 		"a lock can have two holders: set LOCKD_CLUSTER_ID to the right one", first.cluster, first.node, cluster, node)
-	if c.ObserveWarning != nil {
-		c.ObserveWarning(text)
-		return
-	}
-	log.Print("lockd: warning: ", text)
+	c.warn(text)
 }

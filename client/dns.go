@@ -88,7 +88,7 @@ func (c *Client) refreshNames(maxAge time.Duration) {
 func (c *Client) resolve(ctx context.Context, name *hostName) {
 	addrs, err := c.lookupIP(ctx, name.host)
 	if err == nil && len(addrs) > 0 && c.nodes.setIPs(name.base, sortIPs(addrs)) {
-		c.transports.closeIdle()
+		c.transports.closeIdle(true)
 	}
 	name.mu.Lock()
 	defer name.mu.Unlock()
@@ -105,8 +105,9 @@ func lookupIP(ctx context.Context, host string) ([]netip.Addr, error) {
 }
 
 // sortIPs puts IPv4 first, so that neighbors in the list are different machines even if each has two addresses.
+// Otherwise the order is random, because many resolvers give all clients the same one.
 func sortIPs(addrs []netip.Addr) []string {
-	addrs = slices.Clone(addrs)
+	addrs = shuffled(addrs)
 	slices.SortStableFunc(addrs, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
 	var ips []string
 	for _, addr := range addrs {
@@ -134,6 +135,9 @@ func (c *Client) awaitLookup(ctx context.Context, name *hostName, maxAge time.Du
 
 // awaitFirstNode begins a call: it waits for the addresses of the node that is next, if they are unknown or stale.
 func (c *Client) awaitFirstNode(ctx context.Context) {
+	if c.ShuffleAddrs {
+		c.shuffleOnce.Do(c.nodes.shuffle)
+	}
 	c.refreshNames(lookupInterval)
 	for _, name := range c.hostNames() {
 		if base, _ := cutIP(c.nodes.choose(c.clock(), "", nil)); base == name.base {

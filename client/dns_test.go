@@ -33,14 +33,18 @@ func resolveWith(c *Client, lookup func(context.Context) ([]netip.Addr, error)) 
 }
 
 // serveTwice serves TLS for example.com on one port of 127.0.0.1 and 127.0.0.2, and returns a client of that name.
-func serveTwice(t *testing.T, answer func(ip string, r *fakeRequest) any) *Client {
+// isFirst is set for the address that has got the first request.
+func serveTwice(t *testing.T, answer func(isFirst bool, r *fakeRequest) any) *Client {
+	var firstIP atomic.Value
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.Host, "example.com:") || r.TLS.ServerName != "example.com" {
 			t.Errorf("the request is for %s, and the connection for %s", r.Host, r.TLS.ServerName)
 		}
 		body, _ := io.ReadAll(r.Body)
 		ip := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).IP.String()
-		_ = json.NewEncoder(w).Encode(answer(ip, &fakeRequest{Request: r, body: string(body)})) // the client may be gone
+		firstIP.CompareAndSwap(nil, ip)
+		response := answer(ip == firstIP.Load(), &fakeRequest{Request: r, body: string(body)})
+		_ = json.NewEncoder(w).Encode(response) // the client may be gone
 	})
 	first := httptest.NewTLSServer(handler)
 	t.Cleanup(first.Close)
@@ -63,11 +67,11 @@ func serveTwice(t *testing.T, answer func(ip string, r *fakeRequest) any) *Clien
 func TestRenewalFailsOverWithinAName(t *testing.T) {
 	t.Parallel()
 	renewed := make(chan struct{}, 1)
-	c := serveTwice(t, func(ip string, r *fakeRequest) any {
+	c := serveTwice(t, func(isFirst bool, r *fakeRequest) any {
 		switch {
 		case !r.isFor("keepalive"):
 			return grantFor(time.Minute)
-		case ip == "127.0.0.1":
+		case isFirst:
 			<-r.Context().Done()
 		case len(renewed) == 0:
 			renewed <- struct{}{}
@@ -95,8 +99,8 @@ func TestRenewalFailsOverWithinAName(t *testing.T) {
 
 func TestWaitOverlapsWithinAName(t *testing.T) {
 	t.Parallel()
-	c := serveTwice(t, func(ip string, r *fakeRequest) any {
-		if ip == "127.0.0.1" && r.isFor("acquire") {
+	c := serveTwice(t, func(isFirst bool, r *fakeRequest) any {
+		if isFirst && r.isFor("acquire") {
 			<-r.Context().Done()
 		}
 		return grantFor(time.Minute)
@@ -104,6 +108,16 @@ func TestWaitOverlapsWithinAName(t *testing.T) {
 	c.MaxWait = time.Minute
 	if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestClientsSpreadOverTheAddressesOfAName(t *testing.T) {
+	first := make(map[string]bool)
+	for range 200 {
+		first[sortIPs(parseIPs("::1", "10.0.0.1", "10.0.0.2", "10.0.0.3"))[0]] = true
+	}
+	if len(first) != 3 || first["::1"] {
+		t.Errorf("clients begin at %v", first)
 	}
 }
 

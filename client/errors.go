@@ -51,6 +51,14 @@ func newNoAnswerError(failures []error, mayBeDone bool) *Error {
 	return e
 }
 
+// newSupersededError returns the error of a call that a newer one of the same client has replaced before it was sent.
+func newSupersededError(owner string) *Error {
+	return &Error{api.Problem{
+		Status: http.StatusConflict, Code: api.Superseded, Detail: "superseded by a newer call of the same client",
+		SupersededBy: &api.Successor{Owner: owner},
+	}}
+}
+
 func (e *Error) Error() string {
 	if e.Code == api.LockHeld {
 		return e.describeHolders()

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
-	"strings"
 	"time"
 
 	"lockd/api"
@@ -43,12 +41,6 @@ type hint struct {
 	cancelProbe    context.CancelFunc // nil unless a probe is running
 }
 
-// ignoreLeaderHintsFromEnvironment counts an unknown value as true, which is always safe.
-func ignoreLeaderHintsFromEnvironment() bool {
-	value := strings.ToLower(os.Getenv("LOCKD_IGNORE_LEADER_HINTS"))
-	return value != "" && value != "0" && value != "false"
-}
-
 // learnFrom notes the cluster and the leader that a response of a node names.
 func (c *Client) learnFrom(node, namespace string, header http.Header) {
 	if c.IgnoreLeaderHints {
@@ -76,7 +68,7 @@ func (c *Client) learnFrom(node, namespace string, header http.Header) {
 
 // probe returns an error unless a node of the cluster listens at a hint. It sends no access token.
 func (c *Client) probe(ctx context.Context, node, cluster string) error {
-	httpClient, err := c.httpClient("")
+	httpClient, err := c.httpClient(connectionPool{})
 	if err != nil {
 		return err
 	}

@@ -3,13 +3,12 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"iter"
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"lockd/api"
@@ -36,6 +35,9 @@ type Lock struct {
 	cancel context.CancelCauseFunc
 	// workDone is closed when the function of Lead has returned. It is nil for other locks.
 	workDone <-chan struct{}
+
+	// isLeaseShared is set once Lease was called. Other code may then have acquired locks with the lease.
+	isLeaseShared atomic.Bool
 
 	unlockOnce sync.Once
 	unlockErr  error
@@ -113,6 +115,7 @@ func (l *Lock) ClosedFor(ctx context.Context) time.Duration {
 func (l *Lock) Lease() string {
 	l.client.renewer.mu.Lock()
 	defer l.client.renewer.mu.Unlock()
+	l.isLeaseShared.Store(true)
 	return l.lease
 }
 
@@ -150,50 +153,28 @@ func (l *Lock) unlock() error {
 
 func (l *Lock) release(now time.Duration) error {
 	timeout := min(l.validUntil-now, unlockTimeout) // later, there is nothing left to release
+	err := l.releaseGrants(now, timeout)
+	if !l.isLeaseShared.Load() || !errors.Is(err, ErrLost) && (err != nil || len(l.names) == 1) {
+		return err
+	}
+	// The lease may have grants whose tokens the Lock does not know, such as a lost lock that was acquired again to
+	// publish a value. It is never used again, so a late copy of this release does no harm.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), now+timeout-l.client.clock())
+	defer cancel()
+	if restErr := l.client.releaseRest(ctx, l.names, l.lease, l.holdUntil-now); !errors.Is(restErr, ErrLost) {
+		return cmp.Or(err, restErr)
+	}
+	return err
+}
+
+func (l *Lock) releaseGrants(now, timeout time.Duration) error {
 	if l.isBatched {
 		held := heldLock{name: l.names[0], lease: l.lease, token: l.tokens[0]}
 		return l.client.releaseInBatch(l.ctx, held, l.holdUntil-now, now, timeout)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
 	defer cancel()
-	return l.client.release(ctx, l.names, l.lease, l.holdUntil-now)
-}
-
-// release releases all locks of a one-shot lease. They stay closed to others for
-// lockDelay, if that is more than 0. The keys make repeated requests succeed if the answer
-// to the first one was lost.
-func (c *Client) release(ctx context.Context, names []api.LockName, lease string, lockDelay time.Duration) error {
-	body := &api.ReleaseRequest{Lease: lease}
-	if lockDelay > 0 {
-		body.LockDelay = lockDelay.String()
-	} else if len(names) > 1 {
-		return c.sendUntilAnswered(ctx, newMultilockRelease(body), callTimeout, nil)
-	} else if !survivesProxies(names[0]) {
-		return c.releaseByBody(ctx, names[0], lease)
-	}
-	var errs []error
-	for _, name := range names { // one of them may have been taken away
-		errs = append(errs, c.sendUntilAnswered(ctx, newLockRequest(name, "release", rand.Text(), body), callTimeout, nil))
-	}
-	return errors.Join(errs...)
-}
-
-func newMultilockRelease(body any) *Request {
-	return &Request{Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text(), Body: body}
-}
-
-// releaseByBody releases one lock without putting its name in the path, and fails like a release by path.
-func (c *Client) releaseByBody(ctx context.Context, name api.LockName, lease string) error {
-	r := newMultilockRelease(map[string]any{"lease": lease, "locks": []api.LockName{name}})
-	r.namespace = name.Namespace
-	var result struct {
-		NotHeld []api.LockName `json:"not_held"`
-	}
-	if err := c.sendUntilAnswered(ctx, r, callTimeout, &result); err != nil || len(result.NotHeld) == 0 {
-		return err
-	}
-	const detail = "the lease does not hold the lock"
-	return &Error{api.Problem{Status: http.StatusConflict, Code: api.NotHolder, Detail: detail}}
+	return l.client.release(ctx, l.names, l.tokens, l.lease, l.holdUntil-now)
 }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that
@@ -279,79 +260,5 @@ func newLockRequest(name api.LockName, action, key string, body any) *Request {
 	return &Request{
 		Method: http.MethodPost, Lock: name, Path: "/" + action, IdempotencyKey: key, Body: body,
 		namespace: name.Namespace,
-	}
-}
-
-// Lead runs lead whenever this client leads, that is while it holds the lock name. The
-// context of lead is that of the lock, and token is the fencing token. Lead returns
-// when ctx ends, with the error of lead, or with ErrClosed after Close.
-//
-// If the leadership is lost, the context of lead is done. When lead has returned after
-// that, with any error, Lead waits for the leadership again. It also does so if lead
-// returns nil, which hands the leadership to the next client in the queue.
-func (c *Client) Lead(ctx context.Context, name string, lead func(ctx context.Context, token uint64) error) error {
-	g := c.generation.Load()
-	for {
-		if err := c.leadOnce(ctx, g, name, lead); err != nil {
-			return err
-		}
-	}
-}
-
-// leadOnce leads once, and returns nil if Lead should go on.
-func (c *Client) leadOnce(
-	ctx context.Context, g *generation, name string, lead func(ctx context.Context, token uint64) error,
-) error {
-	workDone := make(chan struct{})
-	defer close(workDone)
-	l, err := c.acquire(ctx, g, []Want{Exclusive(name)}, 0, workDone)
-	if err != nil {
-		return err
-	}
-	defer l.Unlock() // also if lead panics
-	err = lead(l.Context(), l.Token())
-	switch lost := errors.Is(l.Unlock(), ErrLost); {
-	case g.err(ctx) != nil:
-		return g.err(ctx)
-	case lost:
-		return nil
-	}
-	return err
-}
-
-// State is a lock with its holders and its queue.
-type State = api.LockState
-
-// Watch yields the state of a lock, and the new state after each change, until ctx
-// ends. Changes that follow each other quickly may be yielded as one. While no node
-// answers, Watch goes on asking. The last pair has the error that ended the sequence,
-// which is that of ctx if ctx has ended, and ErrClosed after Close.
-func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error] {
-	return func(yield func(State, error) bool) {
-		lock, err := ParseName(name)
-		if err != nil {
-			yield(State{}, err)
-			return
-		}
-		g := c.generation.Load()
-		requestCtx, cancel := g.bind(ctx)
-		defer cancel()
-		c.awaitFirstNode(requestCtx)
-		r := &Request{Method: http.MethodGet, Lock: lock, namespace: lock.Namespace}
-		wait := callTimeout
-		for lastIndex, isFirst := uint64(0), true; ; isFirst = false {
-			var state State
-			if err := c.sendUntilAnswered(requestCtx, r, wait, &state); err != nil {
-				yield(State{}, fmt.Errorf("lockd: watch %s: %w", name, cmp.Or(g.err(ctx), err)))
-				return
-			}
-			// Without a change, the node answers at the end of the wait.
-			if (isFirst || state.Index != lastIndex) && !yield(state, nil) {
-				return
-			}
-			lastIndex, wait = state.Index, maxRequestWait+callTimeout
-			r.Path = fmt.Sprintf("?index=%d&wait=%v", lastIndex, maxRequestWait)
-			r.namespace = "" // at a hint, a wait could not be told from silence
-		}
 	}
 }

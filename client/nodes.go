@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"maps"
+	"math/rand/v2"
 	"net/url"
 	"slices"
 	"strings"
@@ -83,6 +84,20 @@ func (n *nodeList) all() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.nodes
+}
+
+// shuffle puts the named nodes in a random order.
+func (n *nodeList) shuffle() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.nodes = shuffled(n.nodes)
+	n.order = n.nodes
+}
+
+func shuffled[T any](items []T) []T {
+	items = slices.Clone(items)
+	rand.Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
+	return items
 }
 
 // after returns the named node that follows another one.

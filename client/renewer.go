@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/bits"
 	"net/http"
 	"net/url"
 	"slices"
@@ -26,6 +27,8 @@ const (
 	// retryPauses is how many of the longest pauses after a failed renewal fit into a TTL, whatever the nodes ask for. In
 	// a partition, a balancer may send most retries to nodes that cannot serve them.
 	retryPauses = 30
+	// connectInterval is shorter than the time after which an idle connection is closed.
+	connectInterval = 20 * time.Second
 )
 
 // leaseRenewer keeps the locks of a client: it renews them in batches, and ends
@@ -38,8 +41,17 @@ type leaseRenewer struct {
 	held   map[*Lock]struct{}
 	timer  *time.Timer   // calls step; nil if no step is planned
 	stepAt time.Duration // when step looks at the locks next
-	lanes  [laneCount]renewalLane
+	// lanes has a set for each ttlClass, so that a lock with a short TTL neither waits for a slow request of the others,
+	// nor has them renewed at its pace.
+	lanes map[int]*laneSet
+	// connectAt is when keepConnected may next start a keepalive.
+	connectAt time.Duration
 }
+
+type laneSet [laneCount]renewalLane
+
+// ttlClass is the same for TTLs that are within a factor of two.
+func (l *Lock) ttlClass() int { return bits.Len64(uint64(l.ttl)) }
 
 // renewalLane renews some of the locks, with its own requests, pauses and node. So the locks of a group without a
 // leader do not delay the others.
@@ -76,7 +88,7 @@ func (l *Lock) dueIn(lane int, now time.Duration) (at time.Duration, isInLane bo
 }
 
 func newLeaseRenewer(c *Client) *leaseRenewer {
-	return &leaseRenewer{client: c, held: make(map[*Lock]struct{})}
+	return &leaseRenewer{client: c, held: make(map[*Lock]struct{}), lanes: make(map[int]*laneSet)}
 }
 
 // add keeps a lock from now on.
@@ -105,6 +117,22 @@ func (r *leaseRenewer) remove(l *Lock, now time.Duration) {
 	}
 }
 
+// keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection for
+// renewals is open before they can use up the files of the process.
+func (r *leaseRenewer) keepConnected() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.client.clock()
+	if now < r.connectAt {
+		return
+	}
+	for l := range r.held {
+		l.renewAt, r.stepAt, r.connectAt = now, now, now+connectInterval
+		r.stepAfter(0)
+		return
+	}
+}
+
 func (r *leaseRenewer) heldLocks() []*Lock {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,8 +150,10 @@ func (r *leaseRenewer) stepAfter(pause time.Duration) {
 
 // forgetNodes has the next locks renewed at the client's current node. r.mu is held.
 func (r *leaseRenewer) forgetNodes() {
-	for i := range r.lanes {
-		r.lanes[i].node = ""
+	for _, lanes := range r.lanes {
+		for i := range lanes {
+			lanes[i].node = ""
+		}
 	}
 }
 
@@ -156,10 +186,12 @@ func (r *leaseRenewer) step() {
 	defer r.mu.Unlock()
 	now := r.client.clock()
 	r.stepAt = now + sleepCheckInterval
+	byClass := make(map[int][]*Lock)
 	for l := range r.held {
 		r.loseIfExpired(l, now)
 		if l.lostErr == nil {
 			r.stepAt = min(r.stepAt, l.validUntil)
+			byClass[l.ttlClass()] = append(byClass[l.ttlClass()], l)
 		}
 		if needsKeepaliveAt := l.validUntil - l.ttl*2/3; l.hasLongTTL && needsKeepaliveAt > now {
 			r.stepAt = min(r.stepAt, needsKeepaliveAt)
@@ -170,21 +202,26 @@ func (r *leaseRenewer) step() {
 		r.forgetNodes()
 		return
 	}
-	for lane := range r.lanes {
-		r.stepLane(lane, now)
+	for class, locks := range byClass {
+		if r.lanes[class] == nil {
+			r.lanes[class] = new(laneSet)
+		}
+		for lane := range laneCount {
+			r.stepLane(r.lanes[class], lane, locks, now)
+		}
 	}
 	r.stepAfter(r.stepAt - now)
 }
 
 // stepLane starts the requests of a lane if they are due, and otherwise lowers stepAt to that time. r.mu is held.
-func (r *leaseRenewer) stepLane(index int, now time.Duration) {
-	lane := &r.lanes[index]
+func (r *leaseRenewer) stepLane(lanes *laneSet, index int, locks []*Lock, now time.Duration) {
+	lane := &lanes[index]
 	if lane.isRenewing {
 		return // the response brings the next step
 	}
 	var batch []*Lock
 	renewAt, timeout := r.stepAt, callTimeout
-	for l := range r.held {
+	for _, l := range locks {
 		if at, isInLane := l.dueIn(index, now); isInLane {
 			batch = append(batch, l)
 			renewAt, timeout = min(renewAt, at), min(timeout, l.ttl/renewTimeouts)
@@ -197,9 +234,9 @@ func (r *leaseRenewer) stepLane(index int, now time.Duration) {
 	lane.isRenewing = true
 	go func() {
 		if index == ttlLane {
-			r.shortenTTLs(batch, timeout)
+			r.shortenTTLs(lane, batch, timeout)
 		} else {
-			r.renew(lane, batch, timeout)
+			r.renew(lanes, lane, batch, timeout)
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -213,23 +250,26 @@ func (r *leaseRenewer) stepLane(index int, now time.Duration) {
 const maxTTLChanges = 32
 
 // shortenTTLs calls shortenTTL for all locks, and waits for the responses.
-func (r *leaseRenewer) shortenTTLs(locks []*Lock, timeout time.Duration) {
+func (r *leaseRenewer) shortenTTLs(lane *renewalLane, locks []*Lock, timeout time.Duration) {
 	var changes sync.WaitGroup
 	slots := make(chan struct{}, maxTTLChanges)
 	for _, l := range locks {
 		changes.Go(func() {
 			slots <- struct{}{}
-			r.shortenTTL(l, timeout)
+			r.shortenTTL(lane, l, timeout)
 			<-slots
 		})
 	}
 	changes.Wait()
 }
 
-// shortenTTL gives a lease the TTL of the client, which also renews it. The cluster keeps
+// shortenTTL gives a lease the TTL of its lock, which also renews it. The cluster keeps
 // earlier promises. If the request fails, the next renewal repeats it.
-func (r *leaseRenewer) shortenTTL(l *Lock, timeout time.Duration) {
-	change := &Request{Method: http.MethodPost, Path: "/v1/leases/" + url.PathEscape(l.Lease()) + "/keepalive", Body: &api.ChangeTTLRequest{TTL: l.ttl.String()}}
+func (r *leaseRenewer) shortenTTL(lane *renewalLane, l *Lock, timeout time.Duration) {
+	r.mu.Lock()
+	path := "/v1/leases/" + url.PathEscape(l.lease) + "/keepalive"
+	r.mu.Unlock()
+	change := &Request{Method: http.MethodPost, Path: path, Body: &api.ChangeTTLRequest{TTL: l.ttl.String()}}
 	var result api.KeepaliveResult
 	sentAt, err := r.client.send(context.Background(), change, timeout, &result)
 	if problem, ok := errors.AsType[*Error](err); ok && problem.Code == api.LeaseNotFound {
@@ -243,15 +283,15 @@ func (r *leaseRenewer) shortenTTL(l *Lock, timeout time.Duration) {
 		err = r.applyResult(l, now, sentAt, &result)
 	}
 	if l.renewalErr = err; err != nil {
-		r.backOff(&r.lanes[ttlLane], now, err)
+		r.backOff(lane, now, l.ttl, err)
 		return
 	}
-	r.lanes[ttlLane].failures = 0
+	lane.failures = 0
 }
 
 // renew sends one keepalive to the node of a lane: for all locks of the batch, or for the most urgent ones if there
 // are too many for one request.
-func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Duration) {
+func (r *leaseRenewer) renew(lanes *laneSet, lane *renewalLane, batch []*Lock, timeout time.Duration) {
 	r.mu.Lock()
 	if len(batch) > api.MaxKeepaliveLeases {
 		slices.SortFunc(batch, func(a, b *Lock) int { return cmp.Compare(a.renewAt, b.renewAt) })
@@ -267,12 +307,8 @@ func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Dura
 	}
 	r.mu.Unlock()
 
-	var answer api.KeepaliveResults
-	keepalive := &Request{Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: &api.KeepaliveRequest{Leases: leases}}
-	sentAt, err := r.client.sendTo(context.Background(), node, keepalive, timeout, &answer)
-	if err == nil && len(answer.Results) != len(batch) {
-		err = errors.New("the answer to the keepalive names other leases")
-	}
+	response := r.sendKeepalive(node, leases, timeout)
+	node, err := response.node, response.err
 	now := r.client.clock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,44 +318,77 @@ func (r *leaseRenewer) renew(lane *renewalLane, batch []*Lock, timeout time.Dura
 			l.nodeErrs.add(err)
 		}
 		lane.node = r.client.nodes.after(node)
-		r.backOff(lane, now, err)
+		r.backOff(lane, now, batch[0].ttl, err)
 		return
 	}
 	var failed []*Lock
 	for i, l := range batch {
-		l.renewalErr, l.nodeErrs = r.applyResult(l, now, sentAt, &answer.Results[i]), nil
+		l.renewalErr, l.nodeErrs = r.applyResult(l, now, response.sentAt, &response.results[i]), nil
 		if l.isFailing = l.renewalErr != nil; l.isFailing {
 			failed = append(failed, l)
 		}
 	}
-	r.planRetries(lane, node, now, failed, len(failed) == len(batch))
+	r.planRetries(lanes, lane, node, now, failed, len(failed) == len(batch))
+}
+
+// keepaliveResponse is the outcome of one keepalive.
+type keepaliveResponse struct {
+	node    string
+	sentAt  time.Duration
+	results []api.KeepaliveResult // one for each lease, unless err is set
+	err     error
+}
+
+// sendKeepalive renews leases at a node, or at a second one if the first is slow.
+func (r *leaseRenewer) sendKeepalive(node string, leases []string, timeout time.Duration) keepaliveResponse {
+	keepalive := &Request{
+		Method: http.MethodPost, Path: "/v1/leases/keepalive", Body: &api.KeepaliveRequest{Leases: leases}, isRenewal: true,
+	}
+	send := func(ctx context.Context, to string) (keepaliveResponse, bool) {
+		var answer api.KeepaliveResults
+		sentAt, err := r.client.sendTo(ctx, to, keepalive, timeout, &answer)
+		if err == nil && len(answer.Results) != len(leases) {
+			err = errors.New("the answer to the keepalive names other leases")
+		}
+		// A second node that is cut off fails quickly, and must not cancel a first one that is only slow.
+		hasFailure := slices.ContainsFunc(answer.Results, func(result api.KeepaliveResult) bool {
+			return result.Code != "" && result.Code != api.LeaseNotFound
+		})
+		return keepaliveResponse{to, sentAt, answer.Results, err}, err == nil && (to == node || !hasFailure)
+	}
+	// A node takes half the timeout to report a group without a leader, which is no reason for a second request.
+	response, _ := hedge(context.Background(), r.client, node, min(hedgeDelay, timeout*2/3), send)
+	return response
 }
 
 // planRetries chooses the next node and time of the lanes, after a node has responded to a keepalive of one of them.
 // r.mu is held.
-func (r *leaseRenewer) planRetries(lane *renewalLane, node string, now time.Duration, failed []*Lock, allFailed bool) {
-	failing := &r.lanes[failingLane]
-	if len(failed) == 0 || lane != failing {
-		lane.node, lane.failures = node, 0
-	}
+func (r *leaseRenewer) planRetries(
+	lanes *laneSet, lane *renewalLane, node string, now time.Duration, failed []*Lock, allFailed bool,
+) {
+	failing := &lanes[failingLane]
 	if len(failed) == 0 {
+		lane.node, lane.failures = node, 0
 		return
 	}
 	if lane != failing {
-		failing.failures = 0 // these locks have failed only once, whatever happened to the others
-		if allFailed {       // the node may be cut off from the cluster
+		// These locks have failed for the first time. They move to the failing lane, whose backoff restarts.
+		failing.failures = 0
+		lane.node, lane.failures = node, 0
+		if allFailed {
+			// The node may be cut off from the cluster, so the healthy locks leave it too.
 			r.client.nodes.noteFailure(now, node, false)
 			lane.node = r.client.nodes.after(node)
 		}
 	}
 	failing.node = r.client.nodes.after(node)
-	r.backOff(failing, now, failed[0].renewalErr)
+	r.backOff(failing, now, failed[0].ttl, failed[0].renewalErr)
 }
 
 // backOff sets the time of a lane's next attempt. r.mu is held.
-func (r *leaseRenewer) backOff(lane *renewalLane, now time.Duration, err error) {
+func (r *leaseRenewer) backOff(lane *renewalLane, now, ttl time.Duration, err error) {
 	lane.failures++
-	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), r.client.ttl()/retryPauses)
+	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), ttl/retryPauses)
 }
 
 // applyResult applies the answer about one lock. It returns an error if the keepalive

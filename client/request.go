@@ -45,6 +45,7 @@ type Request struct {
 	Body any
 
 	namespace string // whose leader is asked, "" if the request is about several
+	isRenewal bool   // see connectionPool
 }
 
 // Do sends a request for which Client has no method, and decodes the answer; nil ignores
@@ -147,7 +148,7 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 	if err := cmp.Or(err, c.Authorize(req)); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
-	httpClient, err := c.httpClient(ip)
+	httpClient, err := c.httpClient(connectionPool{ip: ip, isForRenewals: r.isRenewal})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSendable, err)
 	}
@@ -266,14 +267,15 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		err = unsentError{err}
 	case errors.Is(err, context.DeadlineExceeded):
 		err = errSilentNode
-		c.closeIdleConnections()
+		c.closeIdleConnections(r.isRenewal)
 	}
 	isUnusable := status == 0 || isForeign(err)
 	if err != nil && !c.nodes.isNamed(node) && !isFinalAtHint(r, err) {
 		isUnusable = isUnusable || codeOf(err) == "" || !isRetryable(err)
 		err = hintError{err}
 	}
-	if c.ObserveCall != nil && !lacksBatches(r, err) {
+	isOvertaken := status == 0 && context.Cause(ctx) == errOvertaken
+	if c.ObserveCall != nil && !lacksBatches(r, err) && !isOvertaken {
 		base, _ := cutIP(node)
 		c.ObserveCall(Call{
 			Method: cmp.Or(r.Method, http.MethodGet), Path: r.publicPath(), Addr: base,
@@ -352,10 +354,14 @@ func (c *Client) exchange(ctx context.Context, node string, r *Request, answer a
 	if answer == nil {
 		answer = &json.RawMessage{}
 	}
+	return resp.StatusCode, decodeAnswer(resp.StatusCode, raw, answer)
+}
+
+func decodeAnswer(status int, raw []byte, answer any) error {
 	if err := json.Unmarshal(raw, answer); err != nil {
-		return resp.StatusCode, &Error{api.Problem{Status: resp.StatusCode, Detail: fmt.Sprintf("the answer is not that of a lockd node: %v", err)}}
+		return &Error{api.Problem{Status: status, Detail: fmt.Sprintf("the answer is not that of a lockd node: %v", err)}}
 	}
-	return resp.StatusCode, nil
+	return nil
 }
 
 // pauseAfter returns how long to wait after some failures in a row. The pause is short
@@ -378,12 +384,43 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// sendUntilAnswered repeats a request that is safe to repeat until a node succeeds
-// or refuses, or until ctx ends.
-func (c *Client) sendUntilAnswered(ctx context.Context, r *Request, timeout time.Duration, answer any) error {
+// sendHedged is send for a request that is safe to retry and does not wait. It takes its turn among such requests, and
+// does not depend on one node. answer is set only after a success.
+func (c *Client) sendHedged(ctx context.Context, r *Request, answer any) error {
+	done, err := c.awaitTurn(ctx, shortRequestLine{namespace: r.namespace})
+	if err != nil {
+		return fmt.Errorf("the client's other requests have taken all the time: %w", err)
+	}
+	defer done()
+	node := c.nodes.choose(c.clock(), r.namespace, nil)
+	if !c.nodes.isNamed(node) {
+		_, err := c.send(ctx, r, callTimeout, answer) // which gives a hint little time
+		return err
+	}
+	type response struct {
+		body json.RawMessage
+		err  error
+	}
+	got, _ := hedge(ctx, c, node, hedgeDelay, func(ctx context.Context, node string) (got response, _ bool) {
+		_, got.err = c.sendTo(ctx, node, r, callTimeout, &got.body)
+		return got, isFinal(got.err)
+	})
+	if got.err != nil || answer == nil || got.body == nil {
+		return got.err
+	}
+	return decodeAnswer(http.StatusOK, got.body, answer)
+}
+
+// sendUntilAnswered retries sendHedged until a node succeeds or refuses, or until ctx ends.
+func (c *Client) sendUntilAnswered(ctx context.Context, r *Request, answer any) error {
+	return c.retry(ctx, func() error { return c.sendHedged(ctx, r, answer) })
+}
+
+// retry calls send until a node succeeds or refuses, or until ctx ends.
+func (c *Client) retry(ctx context.Context, send func() error) error {
 	for failures := 1; ; failures++ {
-		_, err := c.send(ctx, r, timeout, answer)
-		if err == nil || !isRetryable(err) || ctx.Err() != nil {
+		err := send()
+		if isFinal(err) || ctx.Err() != nil {
 			return err
 		}
 		sleep(ctx, c.pauseAfter(failures, err))

@@ -16,16 +16,14 @@ const (
 	// maxUnconfirmed is for how long the key may be sent after it was last known not to be superseded. The rest of the
 	// two minutes is for a request that is delayed on its way.
 	maxUnconfirmed = 90 * time.Second
-	// shortRequestWait and shortRepeatInterval replace maxRequestWait and repeatInterval. Only the refusal at the end
-	// of a request confirms the key, so that must come before any proxy ends the request. The load is small, because
-	// a lock has only one such waiter.
-	shortRequestWait    = 10 * time.Second
-	shortRepeatInterval = shortRequestWait/2 - time.Second
+	// shortRequestWait replaces maxRequestWait. Only the refusal at the end of a request confirms the key, so that must
+	// come before any proxy ends the request. The load is small, because a lock has only one such waiter.
+	shortRequestWait = 10 * time.Second
 )
 
 // withShortRequests returns the plan of a superseding acquisition.
 func (p waitPlan) withShortRequests() waitPlan {
-	p.requestWait, p.hasShortRequests = min(p.requestWait, shortRequestWait), true
+	p.requestWait = min(p.requestWait, shortRequestWait)
 	return p
 }
 
@@ -41,14 +39,14 @@ func (a *acquisition) noteStillWaiting(sentAt, now time.Duration) {
 // error that ends the acquisition, once no open request can bring a result.
 func (a *acquisition) sendIfRemembered() error {
 	now := a.client.clock()
-	if !a.mayBeQueued && len(a.openNodes) == 0 {
+	if !a.mayBeQueued && len(a.open) == 0 {
 		a.confirmedAt = now // no earlier request can have been superseded
 	}
 	switch {
 	case !a.supersedes() || now-a.confirmedAt <= maxUnconfirmed:
 		a.sendRequest()
-	case len(a.openNodes) > 0:
-		a.nextRequest.Reset(shortRepeatInterval)
+	case len(a.open) > 0:
+		a.nextRequest.Reset(hedgeDelay)
 	default:
 		detail := fmt.Sprintf("no node has responded for %v, so a newer request may have superseded this one",
 			(now - a.confirmedAt).Round(time.Second))

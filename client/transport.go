@@ -18,17 +18,24 @@ const (
 	maxIdleConns = 100
 )
 
-// transports are the default HTTP clients. An http.Transport pools its connections by host name, so each IP address
-// of a name needs its own.
+// connectionPool names the connections that a request may use.
+type connectionPool struct {
+	// ip is the address to connect to, or "" for the host of each URL. An http.Transport pools its connections by host
+	// name, so each IP address of a name needs its own.
+	ip string
+	// isForRenewals keeps a connection out of the reach of waiters, which may have used up the files of the process.
+	isForRenewals bool
+}
+
+// transports are the default HTTP clients.
 type transports struct {
 	mu        sync.Mutex
 	config    *tls.Config // nil until the credentials could be read
 	checkedAt time.Time   // when the CA file was last read
-	byIP      map[string]*http.Client
+	byPool    map[connectionPool]*http.Client
 }
 
-// get returns the client that connects to an IP address, or for "" to the host of each URL.
-func (t *transports) get(credentials *Credentials, ip string) (*http.Client, error) {
+func (t *transports) get(credentials *Credentials, pool connectionPool) (*http.Client, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.config == nil {
@@ -36,15 +43,15 @@ func (t *transports) get(credentials *Credentials, ip string) (*http.Client, err
 		if err != nil {
 			return nil, err
 		}
-		t.config, t.checkedAt, t.byIP = config, time.Now(), make(map[string]*http.Client)
+		t.config, t.checkedAt, t.byPool = config, time.Now(), make(map[connectionPool]*http.Client)
 	}
 	if credentials.CACertFile != "" && time.Since(t.checkedAt) >= fileInterval {
 		t.reloadCAs(credentials)
 	}
-	if t.byIP[ip] == nil {
-		t.byIP[ip] = newHTTPClient(t.config.Clone(), ip)
+	if t.byPool[pool] == nil {
+		t.byPool[pool] = newHTTPClient(t.config.Clone(), pool.ip)
 	}
-	return t.byIP[ip], nil
+	return t.byPool[pool], nil
 }
 
 // reloadCAs drops the connections if the CA file has other certificates. A file that is missing or has none is
@@ -56,7 +63,7 @@ func (t *transports) reloadCAs(credentials *Credentials) {
 	}
 	if pool, err := credentials.readCAs(); err == nil && !pool.Equal(t.config.RootCAs) {
 		t.config.RootCAs = pool
-		t.dropClients()
+		t.dropClients(true)
 	}
 }
 
@@ -68,18 +75,20 @@ func (t *transports) expireCAs() {
 }
 
 // closeIdle has the next requests open new connections.
-func (t *transports) closeIdle() {
+func (t *transports) closeIdle(includesRenewals bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.dropClients()
+	t.dropClients(includesRenewals)
 }
 
 // dropClients does not disturb open requests: their connections close when they complete. t.mu is held.
-func (t *transports) dropClients() {
-	for _, httpClient := range t.byIP {
-		httpClient.CloseIdleConnections()
+func (t *transports) dropClients(includesRenewals bool) {
+	for pool, httpClient := range t.byPool {
+		if includesRenewals || !pool.isForRenewals {
+			httpClient.CloseIdleConnections()
+			delete(t.byPool, pool)
+		}
 	}
-	clear(t.byIP)
 }
 
 func newHTTPClient(config *tls.Config, ip string) *http.Client {
@@ -110,10 +119,9 @@ func newHTTPClient(config *tls.Config, ip string) *http.Client {
 // for a lock could be sent twice, and would take the access token elsewhere.
 func refuseRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// httpClient returns the client for requests to one IP address of a name, or for "" to any host.
-func (c *Client) httpClient(ip string) (*http.Client, error) {
+func (c *Client) httpClient(pool connectionPool) (*http.Client, error) {
 	if c.HTTPClient == nil {
-		return c.transports.get(&c.Credentials, ip)
+		return c.transports.get(&c.Credentials, pool)
 	}
 	own := *c.HTTPClient
 	own.CheckRedirect = refuseRedirect
@@ -122,10 +130,11 @@ func (c *Client) httpClient(ip string) (*http.Client, error) {
 
 // closeIdleConnections has the next requests open new connections. When a node did not answer, the
 // connections that are left may be as dead as that of the request, although the node can be
-// reached again. HTTP/2 would go on using a single dead connection.
-func (c *Client) closeIdleConnections() {
+// reached again. HTTP/2 would go on using a single dead connection. The connection for renewals stays unless
+// includesRenewals is set, because the process may have no file left for another.
+func (c *Client) closeIdleConnections(includesRenewals bool) {
 	if c.HTTPClient != nil {
 		c.HTTPClient.CloseIdleConnections()
 	}
-	c.transports.closeIdle()
+	c.transports.closeIdle(includesRenewals)
 }

@@ -53,6 +53,12 @@ func unquote(text string) string {
 	return text
 }
 
+// isSwitchedOn reads a variable for a setting that is always safe, so an unknown value counts as true.
+func isSwitchedOn(variable string) bool {
+	value := strings.ToLower(unquote(os.Getenv(variable)))
+	return value != "" && value != "0" && value != "false"
+}
+
 // cleanSecret is unquote for a secret, which may have been copied together with the scheme of its header.
 func cleanSecret(text string) string {
 	const scheme = "Bearer "

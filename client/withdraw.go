@@ -24,10 +24,13 @@ const (
 // the client also withdraws the key, in the background.
 func (a *acquisition) giveUp(err error) error {
 	a.cancelRequests()
-	if !a.wasReached && len(a.openNodes) == 0 {
+	if !a.wasReached && len(a.open) == 0 {
 		return err // no node knows the key
 	}
+	done := make(chan struct{})
+	a.withdrawal = done
 	a.client.cleanups.Go(func() {
+		defer close(done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.callerCtx), cleanupTimeout)
 		defer cancel()
 		_ = a.withdraw(ctx) // ObserveCall has the failures, and the lease ends by itself
@@ -41,14 +44,14 @@ func (a *acquisition) withdraw(ctx context.Context) error {
 	r := a.acquireRequest(a.plan.requestWait)
 	r.Path += "?cancel=true"
 	grant := &api.Grant{} // stays empty, unless a proxy drops the query
-	err := a.client.sendUntilAnswered(ctx, r, callTimeout, grant)
+	err := a.client.sendUntilAnswered(ctx, r, grant)
 	if err != nil && ctx.Err() == nil && !a.supersedes() { // the search could queue the request again
 		grant, err = a.findLateGrant(ctx)
 	}
 	if err != nil || grant.Lease == "" {
 		return err
 	}
-	return a.client.release(ctx, a.names, grant.Lease, 0)
+	return a.client.release(ctx, a.names, tokensOf(grant, len(a.names)), grant.Lease, 0)
 }
 
 // findLateGrant asks for the locks without waiting. A refusal proves that the key has

@@ -1,0 +1,81 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+)
+
+// attemptInTurn takes the ordinary route within the bounds of the client's crowd.
+func (a *acquisition) attemptInTurn(plan waitPlan) (*Lock, error) {
+	c := a.client
+	if plan.requestWait == 0 || c.NoLocalQueue {
+		return a.attempt(plan)
+	}
+	if len(a.wants) == 1 && !a.wants[0].Resize { // a resize may be what the others wait for
+		seats, leave := c.crowd.seats.join(a.names[0], maxWaitsPerLock)
+		defer leave()
+		if a.awaitSeat(seats, plan) {
+			defer func() { <-seats }()
+		}
+		if err := a.generation.err(a.callerCtx); err != nil {
+			return nil, a.explain(err)
+		}
+		// If the wait is over, one try shows who holds the lock, or that no node responds.
+		if plan = plan.rest(c.clock()); plan.requestWait == 0 {
+			return a.attempt(plan)
+		}
+	}
+	isCrowded := c.crowd.waits.Add(1) > manyWaits
+	defer c.crowd.waits.Add(-1)
+	if !isCrowded {
+		return a.attempt(plan)
+	}
+	if !c.batcher.isContended(a.names[0], c.clock()) {
+		if l, err := a.attempt(waitPlan{end: plan.end}); !errors.Is(err, ErrHeld) || a.callerCtx.Err() != nil {
+			return l, err
+		}
+	}
+	c.renewer.keepConnected()
+	return a.attempt(plan.rest(c.clock()))
+}
+
+// awaitSeat reports whether the call has got one of the seats before its wait was over or cancelled.
+func (a *acquisition) awaitSeat(seats chan<- struct{}, plan waitPlan) bool {
+	ctx, cancel := a.contextUntil(plan.end)
+	defer cancel()
+	return enter(ctx, seats)
+}
+
+// awaitTurnToTry waits until a call that does not wait may send a request. Its turn lasts while it has open requests.
+func (a *acquisition) awaitTurnToTry() error {
+	if a.plan.requestWait > 0 || a.turnDone != nil {
+		return nil
+	}
+	ctx, cancel := a.contextUntil(a.plan.end + noAnswerTimeout)
+	defer cancel()
+	done, err := a.client.awaitTurn(ctx, shortRequestLine{namespace: a.names[0].Namespace, isAcquire: true})
+	if err != nil {
+		return cmp.Or(a.generation.err(a.callerCtx), errNoAnswer)
+	}
+	a.turnDone = done
+	return nil
+}
+
+func (a *acquisition) endTurn() {
+	if a.turnDone != nil {
+		a.turnDone()
+		a.turnDone = nil
+	}
+}
+
+// contextUntil returns a context that ends when the call is cancelled, or at a time on the client's clock.
+func (a *acquisition) contextUntil(end time.Duration) (context.Context, context.CancelFunc) {
+	bound, unbind := a.generation.bind(a.callerCtx)
+	ctx, cancel := context.WithTimeout(bound, end-a.client.clock())
+	return ctx, func() {
+		cancel()
+		unbind()
+	}
+}

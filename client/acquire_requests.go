@@ -1,0 +1,126 @@
+package client
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"lockd/api"
+)
+
+// acquireRequest returns the request of the present key.
+func (a *acquisition) acquireRequest(wait time.Duration) *Request {
+	o := &a.options
+	options := api.AcquireOptions{TTL: o.initialTTL().String(), Owner: o.Owner, Wait: wait.String(), Metadata: o.Metadata}
+	modes := make([]api.RequestedMode, len(a.wants))
+	for i, w := range a.wants {
+		modes[i] = api.RequestedMode{
+			Mode: w.Mode, Permits: w.Permits, Limit: w.Limit, Resize: w.Resize, Slots: w.Slots,
+			Pool: api.ListOf(w.Pool.Names()...),
+		}
+	}
+	needsOwnRoute := a.wants[0].Resize || a.supersedes() // a multi-lock can do neither
+	if len(a.names) == 1 && (survivesProxies(a.names[0]) || needsOwnRoute) {
+		body := &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0], Supersede: a.supersedes()}
+		return newLockRequest(a.names[0], "acquire", a.key, body)
+	}
+	body := &api.MultilockRequest{AcquireOptions: options}
+	for i, name := range a.names {
+		body.Locks = append(body.Locks, api.RequestedLock{LockName: name, RequestedMode: modes[i]})
+	}
+	r := &Request{Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body}
+	if len(a.names) == 1 {
+		r.namespace = a.names[0].Namespace
+	}
+	return r
+}
+
+// sendRequest sends the request once more, and plans the next time. A second request goes to a node that has none of
+// the open ones, because the others may hang or fail.
+func (a *acquisition) sendRequest() {
+	r := a.acquireRequest(a.plan.requestWait)
+	now, isAlone := a.client.clock(), len(a.open) == 0
+	mayHaveTwo := a.hasSpare || a.plan.requestWait == 0
+	namespace := r.namespace
+	if a.hasHintFailed {
+		namespace = ""
+	}
+	var busy []string
+	if mayHaveTwo {
+		for _, request := range a.open {
+			busy = append(busy, request.node)
+		}
+	}
+	request := openRequest{node: a.client.nodes.choose(now, namespace, busy), sentAt: now}
+	a.open = append(a.open, request)
+	a.overshoots = a.overshoots || a.plan.overshoots(now)
+	if at, isWanted := a.plan.successorAt(now, a.hasSpare); isWanted {
+		a.nextRequest.Reset(at - now)
+	}
+	if at, isWanted := a.plan.secondAt(now); isWanted && isAlone {
+		if mayHaveTwo {
+			a.nextRequest.Reset(at - now)
+		} else {
+			a.wantsSpare.Reset(at - now)
+		}
+	}
+	go a.send(request, r)
+}
+
+// send sends one request and delivers its answer.
+func (a *acquisition) send(request openRequest, r *Request) {
+	answer := acquireAnswer{grant: &api.Grant{}, key: r.IdempotencyKey, request: request}
+	answer.sentAt, answer.err = a.client.sendTo(a.requestCtx, request.node, r, a.plan.requestWait+callTimeout, answer.grant)
+	select {
+	case a.answers <- answer:
+	case <-a.returned: // another request was answered with the same grant
+	}
+}
+
+// planRetry replaces a request that has ended, unless the open ones are enough.
+func (a *acquisition) planRetry(err error, hasWaited bool) {
+	isHeld := errors.Is(err, ErrHeld)
+	if a.hasEnoughRequests() && (isHeld || hasWaited) || isHeld && len(a.open) == 1 && a.plan.isLast(a.client.clock()) {
+		return // the others keep the place in the queue
+	}
+	if hasWaited {
+		// It is no failure if a proxy ends each request after a while. The next one must
+		// follow at once to keep the place.
+		a.failures = 0
+	}
+	a.failures++
+	a.nextRequest.Reset(a.client.pauseAfter(a.failures, err))
+}
+
+// hasEnoughRequests reports whether the call has one open request, or with a spare two. Two at the same node are not
+// enough if there is another node, because both may hang.
+func (a *acquisition) hasEnoughRequests() bool {
+	if !a.hasSpare || len(a.open) == 0 {
+		return len(a.open) > 0
+	}
+	isElsewhere := func(request openRequest) bool { return request.node != a.open[0].node }
+	return slices.ContainsFunc(a.open, isElsewhere) || len(a.open) > 1 && len(a.client.nodes.all()) == 1
+}
+
+// avoidOvertakenNodes has the next calls skip nodes that have sat on an earlier request for a free lock.
+func (a *acquisition) avoidOvertakenNodes(granted acquireAnswer, now time.Duration) {
+	for _, request := range a.open {
+		if request.sentAt < granted.request.sentAt && granted.grant.WaitedMillis == 0 {
+			a.client.nodes.noteFailure(now, request.node, false)
+		}
+	}
+}
+
+// warnOfOutage is called after each failure. A request that has stayed open for a while is probably in the queue,
+// unless its node has not even responded at the end of the wait.
+func (a *acquisition) warnOfOutage(failed acquireAnswer, now time.Duration) {
+	isSilent := errors.Is(failed.err, errSilentNode)
+	hasWaited := now-failed.sentAt > callTimeout || len(a.open) > 0 && now-a.open[0].sentAt > callTimeout
+	if hasWaited && !isSilent && a.plan.requestWait > 0 {
+		a.servedAt = now
+	}
+	if !isSilent || a.servedAt <= failed.sentAt {
+		a.client.warnOfOutage(a.servedAt, "lock "+describeNames(a.names), a.nodeErrs.explain(failed.err))
+	}
+}

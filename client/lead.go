@@ -1,0 +1,83 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A function that only starts the leader's work and returns gives the leadership up immediately, and would be called
+// hundreds of times a second. After maxBriefTerms in a row that are shorter than briefTerm, Lead warns, and pauses
+// between terms.
+const (
+	briefTerm      = 100 * time.Millisecond
+	maxBriefTerms  = 3
+	briefTermPause = time.Second
+)
+
+// Lead runs lead whenever this client leads, that is while it holds the lock name. The
+// context of lead is that of the lock, and token is the fencing token. Lead returns
+// when ctx ends, with the error of lead, or with ErrClosed after Close.
+//
+// If the leadership is lost, the context of lead is done. When lead has returned after
+// that, with any error, Lead waits for the leadership again. It also does so if lead
+// returns nil, which hands the leadership to the next client in the queue. If lead keeps
+// returning immediately, Lead warns, and pauses for a second between terms.
+func (c *Client) Lead(ctx context.Context, name string, lead func(ctx context.Context, token uint64) error) error {
+	return c.LeadWith(ctx, Options{}, name, lead)
+}
+
+// LeadWith is Lead with options. Followers see Metadata, such as the leader's address, with Watch.
+func (c *Client) LeadWith(
+	ctx context.Context, o Options, name string, lead func(ctx context.Context, token uint64) error,
+) error {
+	g := c.generation.Load()
+	o = c.withDefaults(o)
+	o.MaxWait = 0
+	briefTerms := 0
+	timedLead := func(ctx context.Context, token uint64) error {
+		began := c.clock()
+		err := lead(ctx, token)
+		briefTerms++
+		if c.clock()-began >= briefTerm {
+			briefTerms = 0
+		}
+		return err
+	}
+	for {
+		if err := c.leadOnce(ctx, g, o, name, timedLead); err != nil {
+			return err
+		}
+		if briefTerms == maxBriefTerms {
+			c.warn(fmt.Sprintf("lead %q: the function keeps returning immediately, which ends the leadership; "+
+				"it should run until its context is done", name))
+		}
+		if briefTerms >= maxBriefTerms {
+			pauseCtx, cancel := g.bind(ctx)
+			sleep(pauseCtx, briefTermPause)
+			cancel()
+		}
+	}
+}
+
+// leadOnce leads once, and returns nil if Lead should go on.
+func (c *Client) leadOnce(
+	ctx context.Context, g *generation, o Options, name string, lead func(ctx context.Context, token uint64) error,
+) error {
+	workDone := make(chan struct{})
+	defer close(workDone)
+	l, err := c.acquire(ctx, g, o, []Want{Exclusive(name)}, workDone)
+	if err != nil {
+		return err
+	}
+	defer l.Unlock() // also if lead panics
+	err = lead(l.Context(), l.Token())
+	switch lost := errors.Is(l.Unlock(), ErrLost); {
+	case g.err(ctx) != nil:
+		return g.err(ctx)
+	case lost:
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"time"
+)
+
+// Options replace fields of a Client for one call. A field with its zero value keeps the Client's.
+type Options struct {
+	Owner    string
+	Metadata map[string]string // an empty map that is not nil sends none
+	TTL      time.Duration
+	Hold     time.Duration
+	MaxWait  time.Duration // only for LockWith
+}
+
+// LockWith is Lock with options for this call.
+func (c *Client) LockWith(ctx context.Context, o Options, wants ...Want) (*Lock, error) {
+	return c.acquire(ctx, c.generation.Load(), c.withDefaults(o), wants, nil)
+}
+
+// TryLockWith is TryLock with options for this call.
+func (c *Client) TryLockWith(ctx context.Context, o Options, wants ...Want) (*Lock, error) {
+	o = c.withDefaults(o)
+	o.MaxWait = noWait
+	return c.acquire(ctx, &generation{ctx: context.Background()}, o, wants, nil) // no wait for Close to cancel
+}
+
+func (c *Client) withDefaults(o Options) Options {
+	if o.Metadata == nil {
+		o.Metadata = c.Metadata
+	} else {
+		o.Metadata = maps.Clone(o.Metadata) // a withdrawal needs the same body after the call has returned
+	}
+	o.Owner, o.TTL = cmp.Or(o.Owner, c.Owner), cmp.Or(o.TTL, c.ttl())
+	o.Hold, o.MaxWait = cmp.Or(o.Hold, c.Hold), cmp.Or(o.MaxWait, c.MaxWait)
+	return o
+}
+
+// check refuses what the cluster could not: with a Hold, it learns the TTL only after the grant.
+func (o *Options) check() error {
+	if o.TTL < time.Second && o.Hold > o.TTL {
+		return errors.New("the TTL must be at least 1s")
+	}
+	return nil
+}
+
+// initialTTL returns the TTL of a new lease, which has to outlast Hold if the program crashes.
+func (o *Options) initialTTL() time.Duration { return max(o.TTL, o.Hold) }
+
+// hasTermsOf reports whether a lease with these options is like one of the Client's own.
+func (o *Options) hasTermsOf(c *Client) bool {
+	return o.Owner == c.Owner && o.TTL == c.ttl() && o.Hold == c.Hold && maps.Equal(o.Metadata, c.Metadata)
+}
