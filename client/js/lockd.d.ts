@@ -1,5 +1,12 @@
 // The public API. The source is checked against these declarations.
 
+declare global {
+  // TypeScript has this from version 5.2, and only with the library esnext.disposable.
+  interface SymbolConstructor {
+    readonly asyncDispose: unique symbol;
+  }
+}
+
 export interface ClientOptions {
   /**
    * Nodes of one cluster, such as "10.0.0.1:8080" or "https://lockd.example.com", as an array or separated by commas.
@@ -12,6 +19,13 @@ export interface ClientOptions {
   owner?: string;
   /** How long a lock stays closed after its holder has crashed: 1 second to 24 hours. Default: 30,000. */
   ttlMs?: number;
+  /** Uses `addrs` in a random order, so that a fleet spreads over the nodes. Default: LOCKD_SHUFFLE_ADDRS. */
+  shuffle?: boolean;
+  /**
+   * By default, 32 requests wait at the cluster for one lock, and further ones wait in the client, where other clients
+   * can overtake them. With false, each is sent immediately, whatever number of connections that takes.
+   */
+  localQueue?: boolean;
   /** The access token. Default: LOCKD_TOKEN. */
   token?: string;
   /** A file with the access token, which may change at any time. Default: LOCKD_TOKEN_FILE, unless `token` is set. */
@@ -63,6 +77,15 @@ export interface RequestOptions {
   supersede?: boolean;
   /** Shown to others with the lock. */
   metadata?: Record<string, string>;
+  /** Replaces the client's `owner`. */
+  owner?: string;
+  /** Replaces the client's `ttlMs`. */
+  ttlMs?: number;
+  /**
+   * Nobody else gets the lock sooner than this after the grant, even if it is released or the process crashes. With
+   * `ifAvailable`, a job that every replica starts at about the same time runs once. At most 24 hours.
+   */
+  holdMs?: number;
 }
 
 export interface LeadOptions {
@@ -70,6 +93,10 @@ export interface LeadOptions {
   signal?: AbortSignal;
   /** Shown to others with the lock, such as the leader's address. */
   metadata?: Record<string, string>;
+  /** Replaces the client's `owner`. */
+  owner?: string;
+  /** Replaces the client's `ttlMs`. */
+  ttlMs?: number;
 }
 
 export type Mode = "exclusive" | "shared" | "permit";
@@ -98,6 +125,13 @@ export interface Lock {
    * `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked.
    */
   readonly signal: AbortSignal;
+}
+
+/** A lock from `acquire`. `await using` releases it at the end of its scope. */
+export interface HeldLock extends Lock {
+  /** Rejects with a LockLostError if the lock was not held to the end. Further calls settle in the same way. */
+  release(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
 }
 
 export interface Holder {
@@ -175,12 +209,23 @@ export class Client {
   ): Promise<Awaited<T>>;
   request<T>(names: Names, options: RequestOptions, callback: (lock: Lock | null) => T): Promise<Awaited<T>>;
 
+  /** Like `request`, but the lock is held until its `release`, or until close(). */
+  acquire(names: Names, options?: RequestOptions & { ifAvailable?: false }): Promise<HeldLock>;
+  acquire(names: Names, options: RequestOptions): Promise<HeldLock | null>;
+
   /** Returns who holds a lock and who waits for it. Rejects if no node responds within 10 seconds. */
   state(name: string, options?: { signal?: AbortSignal }): Promise<LockState>;
 
   /**
+   * Yields the state of a lock, and again after each change; quick changes may be yielded as one. It keeps trying while
+   * no node responds. It throws the reason of `signal`, or a ClientClosedError after close().
+   */
+  watch(name: string, options?: { signal?: AbortSignal }): AsyncGenerator<LockState, void, void>;
+
+  /**
    * Runs the callback whenever this client holds the lock, and queues again when the callback has returned or the lock
    * was lost. Resolves after `signal` or close() has stopped it. Rejects if the callback throws while it still leads.
+   * If the callback keeps returning immediately, it warns, and pauses for a second between terms.
    */
   lead(name: string, callback: (lock: Lock) => unknown): Promise<void>;
   lead(name: string, options: LeadOptions, callback: (lock: Lock) => unknown): Promise<void>;

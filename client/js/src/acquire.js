@@ -6,13 +6,14 @@ const { now } = require("./clock");
 const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { Grant } = require("./grant");
-const { CALL_TIMEOUT_MS, pauseAfter } = require("./retry");
-const { WaitPlan } = require("./wait-plan");
+const { CALL_TIMEOUT_MS, isServed, pauseAfter } = require("./retry");
+const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
 
 /** @typedef {import("./transport").Outcome} Outcome */
+/** @typedef {{node: import("./nodes").Node, sentAt: number}} OpenRequest */
 
-// How long a bounded wait continues after its end if no node responds, and when any other wait reports that.
+// How long a bounded wait continues after its end if no node responds.
 const NO_RESPONSE_MS = 10000;
 // Well below the two minutes for which a cluster remembers that a key was superseded.
 const MAX_UNCONFIRMED_MS = 90000;
@@ -22,7 +23,7 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
 /**
  * @typedef {object} Environment
  * @property {import("./transport").Transport} transport
- * @property {(warning: LockdError) => void} warn
+ * @property {import("./outage").OutageWarnings} outages
  * @property {(cleanup: Promise<LockdError | null>) => void} addCleanup takes work that outlives the call
  */
 
@@ -31,23 +32,33 @@ class Acquisition {
   /**
    * @param {Environment} environment
    * @param {import("./grant").Want} want
-   * @param {(grant: Grant) => void} resolve
-   * @param {(reason: unknown) => void} reject
+   * @param {import("./wait-plan").WaitPlan} plan
    */
-  constructor(environment, want, resolve, reject) {
+  constructor(environment, want, plan) {
     this.environment = environment;
     this.nodes = environment.transport.nodes;
     this.want = want;
-    this.resolve = resolve;
-    this.reject = reject;
+    this.crowd = environment.transport.crowd;
+    /** @type {(grant: Grant) => void} */
+    this.resolve = () => {};
+    /** @type {(reason: unknown) => void} */
+    this.reject = () => {};
     this.action = `lock ${want.names.join(", ")}`;
-    this.plan = new WaitPlan(now(), want.waitMs, want.supersede);
+    this.plan = plan;
     this.request = this.buildRequest();
     /** Aborts when the acquisition is over. */
     this.connections = new AbortController();
     setMaxListeners(0, this.connections.signal);
-    /** @type {import("./nodes").Node[]} The nodes of the open requests. */
-    this.openNodes = [];
+    /** @type {OpenRequest[]} The oldest first. */
+    this.open = [];
+    /** Whether a request lasts longer than the wait. */
+    this.overshoots = false;
+    /** @type {ReturnType<import("./gates").Gates["enter"]> | null} Allows a second request once it is inside. */
+    this.spare = null;
+    /** @type {((wasServed: boolean) => void) | null} Ends the turn of a try, which lasts while it has open requests. */
+    this.endTurn = null;
+    /** @type {Promise<unknown> | null} */
+    this.withdrawal = null;
     /** @type {Failure | null} The last lock_held. */
     this.refusal = null;
     /** Until when the key was certainly not superseded. */
@@ -56,21 +67,36 @@ class Acquisition {
     this.failuresInRow = 0;
     /** Responses in a row that ask for a retry after the end of the wait. */
     this.closedResponses = 0;
-    /** @type {number | null} Since when all requests have failed without waiting; Infinity after the warning. */
-    this.failingSince = null;
-    /** @type {NodeJS.Timeout | undefined} */
-    this.requestTimer = undefined;
-    /** @type {NodeJS.Timeout | undefined} */
-    this.endTimer = undefined;
+    /** When a node last seemed to have the call in its queue, or the call began. */
+    this.servedAt = now();
+    /** @type {Record<string, NodeJS.Timeout>} */
+    this.timers = {};
+    this.cancelTimeout = () => {};
   }
 
-  start() {
-    if (this.want.waitMs + NO_RESPONSE_MS <= MAX_TIMER_MS) {
-      this.endTimer = setTimeout(() => {
-        this.giveUp((this.refusal || this.log).toError(this.action));
-      }, this.want.waitMs + NO_RESPONSE_MS);
-    }
-    this.sendRequest();
+  /**
+   * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
+   * @returns {Promise<Grant>}
+   */
+  run(signal) {
+    const cancel = () => this.giveUp(signal.reason);
+    return new Promise((resolve, reject) => {
+      signal.throwIfAborted();
+      [this.resolve, this.reject] = [resolve, reject];
+      signal.addEventListener("abort", cancel);
+      const timeOut = () => this.giveUp((this.refusal || this.log).toError(this.action));
+      const timeoutMs = this.plan.end + NO_RESPONSE_MS - now();
+      this.cancelTimeout = this.plan.requestWaitMs === 0
+        ? this.crowd.setTimeout(timeOut, timeoutMs, this.log)
+        : setPatientTimeout(timeOut, timeoutMs);
+      this.setTimer("end", this.plan.end, () => this.refusal && this.overshoots && timeOut());
+      this.sendInTurn();
+    }).finally(() => signal.removeEventListener("abort", cancel));
+  }
+
+  /** @private */
+  get hasSpare() {
+    return this.spare !== null && this.spare.isInside;
   }
 
   /**
@@ -79,24 +105,55 @@ class Acquisition {
    * @returns {import("./transport").Request}
    */
   buildRequest() {
-    const { locks, mode, limit, permits, slots, pool, supersede, metadata, owner, ttlMs } = this.want;
+    const { locks, mode, limit, permits, slots, pool, supersede, metadata, owner, ttlMs, holdMs } = this.want;
     const terms = { mode, limit, permits, slots, pool };
-    const options = { ttl: `${ttlMs}ms`, wait: `${this.plan.requestWaitMs}ms`, owner, metadata };
+    // The lease has to outlast the hold if the process crashes.
+    const options = { ttl: `${Math.max(ttlMs, holdMs)}ms`, wait: `${this.plan.requestWaitMs}ms`, owner, metadata };
+    const [{ namespace, lock }] = locks;
     if (supersede) { // which multi-locks refuse
-      const [{ namespace, lock }] = locks;
       const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/acquire?lock=${encodeURIComponent(lock)}`;
-      return { path, key: randomUUID(), body: { ...terms, ...options, supersede } };
+      return { path, namespace, key: randomUUID(), body: { ...terms, ...options, supersede } };
     }
     const body = { locks: locks.map((name) => ({ ...name, ...terms })), ...options };
-    return { path: "/v1/multilock/acquire", key: randomUUID(), body };
+    return { path: "/v1/multilock/acquire", namespace, key: randomUUID(), body };
+  }
+
+  /** @private */
+  async sendInTurn() {
+    if (this.plan.requestWaitMs === 0 && !this.endTurn) {
+      // Tries have lines of their own, so that a release does not wait behind all of them.
+      this.endTurn = await this.crowd.takeTurn(`${this.request.namespace}/acquire`, this.connections.signal);
+    }
+    if (this.connections.signal.aborted) {
+      this.leaveTurn(false);
+    } else {
+      this.sendRequest();
+    }
   }
 
   /**
-   * Sends the request to a node that has none of the open ones, and plans the next.
+   * @private
+   * @param {boolean} wasServed
+   */
+  leaveTurn(wasServed) {
+    this.endTurn?.(wasServed);
+    this.endTurn = null;
+  }
+
+  /** @private */
+  async sendWithSpare() {
+    this.spare = this.crowd.spares.enter();
+    if (await this.spare.admitted() && this.open.length === 1) {
+      this.sendRequest();
+    }
+  }
+
+  /**
+   * Sends the request, and plans the next. A second one goes to a node that has none of the open ones.
    * @private
    */
   sendRequest() {
-    if (!this.log.mayBeDone && !this.refusal && this.openNodes.length === 0) {
+    if (!this.log.mayBeDone && !this.refusal && this.open.length === 0) {
       this.confirmedAt = now(); // no earlier request can have been superseded
     }
     if (this.want.supersede && now() > this.confirmedAt + MAX_UNCONFIRMED_MS) {
@@ -106,16 +163,23 @@ class Acquisition {
       return;
     }
     const { request, connections } = this;
-    const node = this.nodes.choose(this.openNodes);
-    const nextAt = this.plan.nextRequestAt(now(), this.openNodes.length === 0);
-    if (nextAt !== null) {
-      this.sendAfter(nextAt - now());
+    const mayHaveTwo = this.hasSpare || this.plan.requestWaitMs === 0;
+    const sent = { node: this.nodes.choose(mayHaveTwo ? this.open.map(({ node }) => node) : []), sentAt: now() };
+    const secondAt = this.open.length === 0 ? this.plan.secondAt(sent.sentAt) : Infinity;
+    this.sendAt(Math.min(this.plan.successorAt(sent.sentAt, this.hasSpare), mayHaveTwo ? secondAt : Infinity));
+    if (!mayHaveTwo && !this.spare && !this.timers.spare && secondAt < Infinity) {
+      this.setTimer("spare", secondAt, () => this.sendWithSpare());
     }
-    this.openNodes.push(node);
-    this.environment.transport.send(node, request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, connections.signal)
+    this.overshoots = this.overshoots || this.plan.overshoots(sent.sentAt);
+    this.open.push(sent);
+    this.environment.transport.send(sent.node, request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, connections.signal)
       .then((outcome) => {
         if (request === this.request && !connections.signal.aborted) {
-          this.openNodes.splice(this.openNodes.indexOf(node), 1);
+          this.open.splice(this.open.indexOf(sent), 1);
+          if (this.open.length === 0) {
+            clearTimeout(this.timers.request); // a second request is no longer due, and a retry plans its own time
+            this.leaveTurn(isServed(outcome));
+          }
           this.handleOutcome(outcome);
         }
       })
@@ -124,11 +188,24 @@ class Acquisition {
 
   /**
    * @private
-   * @param {number} ms
+   * @param {number} time
    */
-  sendAfter(ms) {
-    clearTimeout(this.requestTimer);
-    this.requestTimer = setTimeout(() => this.sendRequest(), Math.max(Math.ceil(ms), 0));
+  sendAt(time) {
+    this.setTimer("request", time, () => this.sendInTurn());
+  }
+
+  /**
+   * Replaces a timer.
+   * @private
+   * @param {string} name
+   * @param {number} time Infinity for none
+   * @param {() => void} callback
+   */
+  setTimer(name, time, callback) {
+    clearTimeout(this.timers[name]);
+    if (time - now() <= MAX_TIMER_MS) {
+      this.timers[name] = setTimeout(callback, Math.max(Math.ceil(time - now()), 0));
+    }
   }
 
   /**
@@ -163,6 +240,7 @@ class Acquisition {
     const isHeld = failure.code === "lock_held";
     if (isHeld) {
       this.refusal = failure;
+      this.servedAt = now();
       this.log.latest.delete(failure.node);
       this.confirmedAt = Math.max(this.confirmedAt, Math.min(sentAt + this.plan.requestWaitMs, now()));
     } else if (failure.isEnded && this.want.supersede) {
@@ -173,20 +251,22 @@ class Acquisition {
     } else if (failure.isEnded) {
       // The key stands for a grant that ended before its response arrived.
       this.request = this.buildRequest();
-      this.openNodes = [];
+      this.open = [];
+      this.leaveTurn(true);
     } else if (failure.isRetryable) {
       this.log.add(failure);
+      this.warnOfOutage(failure, sentAt);
     } else {
       this.giveUp(failure.toError(this.action));
       return;
     }
     this.countClosedResponses(failure);
     const wrongCluster = this.log.wrongCluster(this.nodes.order);
-    if (wrongCluster && this.openNodes.length === 0) {
+    if (wrongCluster && this.open.length === 0) {
       this.giveUp(wrongCluster.toError(this.action));
-    } else if (this.refusal && this.plan.isOver(now())) {
+    } else if (this.refusal && this.plan.isOver(sentAt, now())) {
       this.giveUp(this.refusal.toError(this.action), isHeld);
-    } else if (this.closedResponses >= this.nodes.size && this.openNodes.length === 0) {
+    } else if (this.closedResponses >= this.nodes.size && this.open.length === 0) {
       this.giveUp(failure.toError(this.action));
     } else {
       this.planRetry(failure, now() - sentAt > CALL_TIMEOUT_MS);
@@ -213,29 +293,42 @@ class Acquisition {
    */
   planRetry(failure, hasWaited) {
     const isHeld = failure.code === "lock_held";
-    this.warnOfOutage(isHeld || (hasWaited && failure.wasSent));
-    if ((isHeld && this.openNodes.length > 0) || (hasWaited && this.openNodes.length > 1)) {
+    const isLastOpen = this.open.length === 1 && this.plan.isLast(now());
+    if (((isHeld || hasWaited) && this.hasEnoughRequests()) || (isHeld && isLastOpen)) {
       return; // the others keep the place in the queue
     }
     // A proxy may end each request after a while. The next one must follow immediately to keep the place.
     this.failuresInRow = hasWaited ? 1 : this.failuresInRow + 1;
     const retryAfterMs = this.closedResponses > 0 ? 0 : failure.retryAfterMs;
-    this.sendAfter(pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs));
+    this.sendAt(now() + pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs));
   }
 
   /**
-   * Without a warning, a wrong address or CA would look like a lock that is never free.
+   * Reports whether the call has one open request, or with a spare two. Two at the same node are not enough if there is
+   * another node, because both may hang.
    * @private
-   * @param {boolean} mayHaveQueued
+   * @returns {boolean}
    */
-  warnOfOutage(mayHaveQueued) {
-    if (mayHaveQueued || this.openNodes.length > 0) {
-      this.failingSince = null;
-    } else if (this.failingSince === null) {
-      this.failingSince = now();
-    } else if (now() - this.failingSince > NO_RESPONSE_MS) {
-      this.failingSince = Infinity;
-      this.environment.warn(this.log.toError(`still trying to ${this.action}`));
+  hasEnoughRequests() {
+    const nodes = this.open.map(({ node }) => node);
+    return (this.nodes.size > 1 ? new Set(nodes).size : nodes.length) >= (this.hasSpare ? 2 : 1);
+  }
+
+  /**
+   * A request that has stayed open for a while is probably in the queue, unless its node has not even responded at the
+   * end of the wait.
+   * @private
+   * @param {Failure} failure
+   * @param {number} sentAt
+   */
+  warnOfOutage(failure, sentAt) {
+    const oldestAt = Math.min(failure.wasSent ? sentAt : Infinity, ...this.open.map((request) => request.sentAt));
+    const isUnanswered = failure.isSilence && failure.wasSent;
+    if (now() - oldestAt > CALL_TIMEOUT_MS && !isUnanswered && this.plan.requestWaitMs > 0) {
+      this.servedAt = now();
+    }
+    if (!isUnanswered || this.servedAt <= sentAt) {
+      this.environment.outages.noteFailure(this.servedAt, this.action, this.log);
     }
   }
 
@@ -249,34 +342,24 @@ class Acquisition {
       return;
     }
     this.stop();
-    if (this.openNodes.length > 0 || (this.log.mayBeDone && !isRefused)) {
-      this.environment.addCleanup(withdraw(this.environment.transport, this.want, this.request));
+    // The client's next superseding call may have sent a copy of this one.
+    const mayHaveCopy = this.want.supersede && this.refusal !== null && this.plan.requestWaitMs > 0;
+    if (this.open.length > 0 || (this.log.mayBeDone && !isRefused) || (mayHaveCopy && isRefused)) {
+      const withdrawal = withdraw(this.environment.transport, this.want, this.request);
+      this.withdrawal = withdrawal;
+      this.environment.addCleanup(withdrawal);
     }
     this.reject(reason);
   }
 
   /** @private */
   stop() {
-    clearTimeout(this.requestTimer);
-    clearTimeout(this.endTimer);
+    Object.values(this.timers).forEach(clearTimeout);
+    this.cancelTimeout();
+    this.spare?.leave();
+    this.leaveTurn(false);
     this.connections.abort();
   }
 }
 
-/**
- * Waits for locks.
- * @param {Environment} environment
- * @param {import("./grant").Want} want
- * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
- * @returns {Promise<Grant>}
- */
-function acquire(environment, want, signal) {
-  return new Promise((resolve, reject) => {
-    signal.throwIfAborted();
-    const acquisition = new Acquisition(environment, want, resolve, reject);
-    signal.addEventListener("abort", () => acquisition.giveUp(signal.reason));
-    acquisition.start();
-  });
-}
-
-module.exports = { acquire };
+module.exports = { Acquisition, NO_RESPONSE_MS };

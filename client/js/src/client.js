@@ -4,12 +4,13 @@ const { LockHeldError } = require("./errors");
 const { lead } = require("./lead");
 const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
 const { Session } = require("./session");
-const { readState } = require("./state");
+const { readChange, readState } = require("./state");
 
 /** @typedef {import("../lockd").Lock} Lock */
 
 // A symbol that is not enumerable keeps the secrets of a session out of logs that print a Client.
 const SESSION = Symbol("session");
+const ASYNC_DISPOSE = Symbol.asyncDispose || Symbol.for("nodejs.asyncDispose");
 
 /** The public methods. lockd.d.ts documents them. */
 class Client {
@@ -42,12 +43,32 @@ class Client {
         }
         throw error;
       }
-      return await session.hold(grant, (lock) => {
-        // Either may have aborted since the grant arrived.
-        signal.throwIfAborted();
-        lock.signal.throwIfAborted();
-        return callback(lock);
-      });
+      return await session.hold(grant, callback, signal);
+    });
+  }
+
+  /**
+   * @param {import("../lockd").Names} names
+   * @param {import("../lockd").RequestOptions} [options]
+   * @returns {Promise<any>} a HeldLock, or with ifAvailable possibly null
+   */
+  acquire(names, options = {}) {
+    return new Promise((resolve, reject) => {
+      const released = this.request(names, options, (/** @type {Lock | null} */ lock) => new Promise((finish) => {
+        if (!lock) {
+          resolve(null);
+          finish(undefined);
+          return;
+        }
+        // The client cannot know when the work has stopped, so after close() or a loss it releases what is left.
+        lock.signal.addEventListener("abort", finish);
+        const release = async () => {
+          finish(undefined);
+          await released;
+        };
+        resolve(Object.freeze({ ...lock, release, [ASYNC_DISPOSE]: release }));
+      }));
+      released.catch(reject); // after the grant, release() reports it
     });
   }
 
@@ -64,6 +85,23 @@ class Client {
 
   /**
    * @param {string} name
+   * @param {{signal?: AbortSignal}} [options]
+   * @returns {AsyncGenerator<import("../lockd").LockState, void, void>}
+   */
+  async *watch(name, options = {}) {
+    checkOptions(options, STATE_OPTIONS);
+    const session = this[SESSION];
+    for (let index = -1; ;) {
+      const state = await session.run(options.signal, (signal) => readChange(session.environment, name, index, signal));
+      if (state.index !== index) { // without a change, the node responds at the end of the wait
+        index = state.index;
+        yield state;
+      }
+    }
+  }
+
+  /**
+   * @param {string} name
    * @param {import("../lockd").LeadOptions | ((lock: Lock) => unknown)} optionsOrCallback
    * @param {(lock: Lock) => unknown} [lastArgument]
    * @returns {Promise<void>}
@@ -72,7 +110,7 @@ class Client {
     const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
     checkOptions(options, LEAD_OPTIONS);
     const session = this[SESSION];
-    return session.run(options.signal, (signal) => lead(session, name, options.metadata, callback, signal));
+    return session.run(options.signal, (signal) => lead(session, name, options, callback, signal));
   }
 
   /** @returns {Promise<void>} */

@@ -35,6 +35,8 @@ class Failure {
     this.code = problem.code || "";
     this.detail = problem.detail || this.code;
     this.retryAfterMs = problem.retry_after_ms || 0;
+    /** Whether the node has not responded in time. */
+    this.isSilence = false;
     /** Whether it is a 401 that the next token from the file may cure. */
     this.hasStaleToken = false;
     /** Whether it replaces a response that is not known to be from the wanted cluster. */

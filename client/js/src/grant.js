@@ -22,6 +22,7 @@ const { FailureLog } = require("./failure");
  * @property {Record<string, string>} [metadata]
  * @property {string} owner
  * @property {number} ttlMs
+ * @property {number} holdMs
  * @property {number} waitMs
  */
 
@@ -43,6 +44,12 @@ class Grant {
     /** When others may get the locks. */
     this.deadline = -Infinity;
     this.renewAt = 0;
+    /** Until when the locks stay closed to others, even after their release. A grant that is not used has no hold. */
+    this.holdUntil = -Infinity;
+    /** Whether the lease still has the hold as its TTL. */
+    this.hasLongTTL = want.holdMs > want.ttlMs;
+    /** When to ask for the shorter TTL; Infinity while that is under way. */
+    this.shortenAt = now() + want.ttlMs / 3;
     /** Whether the last keepalive response had an error for this lease. */
     this.isFailing = false;
     /** Since the last renewal. */

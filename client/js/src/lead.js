@@ -1,30 +1,43 @@
 "use strict";
 
+const { now } = require("./clock");
+const { LockdError } = require("./errors");
 const { isObject } = require("./settings");
-const { link } = require("./signals");
+const { link, sleep } = require("./signals");
+
+// A callback that only starts the leader's work and returns gives the leadership up immediately, and would be called
+// hundreds of times a second. After a few brief terms in a row, lead warns, and pauses between terms.
+const BRIEF_TERM_MS = 100;
+const MAX_BRIEF_TERMS = 3;
+const BRIEF_TERM_PAUSE_MS = 1000;
 
 /**
  * Runs the callback whenever the session holds the lock, until the signal aborts.
  * @param {import("./session").Session} session
  * @param {string} name
- * @param {Record<string, string> | undefined} metadata
+ * @param {import("../lockd").LeadOptions} options
  * @param {(lock: import("../lockd").Lock) => unknown} callback
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function lead(session, name, metadata, callback, signal) {
+async function lead(session, name, options, callback, signal) {
+  let briefTerms = 0;
   while (!signal.aborted) {
     // A controller for each term, so that listeners do not pile up on the signal.
     const term = new AbortController();
     const unlink = link(signal, term);
     let grant;
     try {
-      grant = await session.acquire([name], { metadata }, term.signal);
+      grant = await session.acquire([name], options, term.signal);
       link(term.signal, grant.work);
-      await session.hold(grant, (lock) => {
-        lock.signal.throwIfAborted();
-        return callback(lock);
-      });
+      await session.hold(grant, async (lock) => {
+        const began = now();
+        try {
+          await callback(lock);
+        } finally {
+          briefTerms = now() - began < BRIEF_TERM_MS ? briefTerms + 1 : 0;
+        }
+      }, term.signal);
     } catch (error) {
       const isLost = grant !== undefined && grant.lost !== null;
       if (!isLost && !isAbortOf(signal, error)) {
@@ -32,6 +45,14 @@ async function lead(session, name, metadata, callback, signal) {
       }
     } finally {
       unlink();
+    }
+    if (briefTerms === MAX_BRIEF_TERMS) {
+      const advice = "it should settle only when lock.signal aborts";
+      const problem = "the callback keeps returning immediately, which ends the leadership";
+      session.warn(new LockdError(`lead ${name}: ${problem}; ${advice}`));
+    }
+    if (briefTerms >= MAX_BRIEF_TERMS) {
+      await sleep(BRIEF_TERM_PAUSE_MS, signal);
     }
   }
 }

@@ -12,18 +12,20 @@ const { now } = require("./clock");
  * @property {string} ip "" until the name has been resolved
  */
 
-const MIN_RESOLVE_INTERVAL_MS = 1000;
+const MIN_RESOLVE_INTERVAL_MS = 500;
 
 /** Chooses the node for each request. It stays with a node until that fails. */
 class NodeList {
   /**
    * @param {Address[]} addresses
    * @param {import("../lockd").Lookup} lookup
+   * @param {boolean} [isShuffled] whether to ignore the order of the addresses
    */
-  constructor(addresses, lookup) {
+  constructor(addresses, lookup, isShuffled = false) {
     this.lookup = lookup;
     /** @type {Node[]} The first one is the current node. */
     this.order = addresses.map((address) => ({ address, ip: net.isIP(address.hostname) ? address.hostname : "" }));
+    this.order = isShuffled ? shuffled(this.order) : this.order;
     /** @type {Map<Address, Promise<Error | null>>} */
     this.openLookups = new Map();
     /** @type {Map<Address, number>} */
@@ -99,7 +101,10 @@ class NodeList {
     const found = await new Promise((resolve, reject) => {
       this.lookup(address.hostname, { all: true }, (error, all) => (error ? reject(error) : resolve(all)));
     });
-    const ips = [...new Set(found.map((entry) => entry.address))];
+    // Many resolvers give all clients the same order. Only the family that comes first is a choice of theirs.
+    const isOfOtherFamily = (/** @type {string} */ ip) => Number(net.isIPv6(ip) !== net.isIPv6(found[0].address));
+    const ips = shuffled([...new Set(found.map((entry) => entry.address))]);
+    ips.sort((a, b) => isOfOtherFamily(a) - isOfOtherFamily(b));
     if (ips.length === 0) {
       throw new Error(`${address.hostname} has no IP address`);
     }
@@ -110,6 +115,15 @@ class NodeList {
     this.order = [...this.order.filter((node) => node.address !== address || ips.includes(node.ip)), ...added];
     this.resolvedAt.set(address, now());
   }
+}
+
+/**
+ * @template T
+ * @param {T[]} items
+ * @returns {T[]}
+ */
+function shuffled(items) {
+  return items.map((item) => ({ item, rank: Math.random() })).sort((a, b) => a.rank - b.rank).map(({ item }) => item);
 }
 
 /**

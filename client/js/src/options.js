@@ -29,13 +29,17 @@ const callable = [(value) => typeof value === "function", "a function"];
 const signal = [(value) => isObject(value) && typeof value.addEventListener === "function", "an AbortSignal"];
 /** @type {Rule} */
 const metadata = [(value) => isObject(value) && Object.values(value).every(isString), "an object of strings"];
+/** @type {Rule} */
+const ttlMs = [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`];
 
 /** @type {Record<keyof import("../lockd").ClientOptions, Rule>} */
 const CLIENT_OPTIONS = {
   addrs: [(value) => [value].flat().every(isString), "a string or an array of strings"],
   clusterId: text,
   owner: text,
-  ttlMs: [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`],
+  ttlMs,
+  shuffle: flag,
+  localQueue: flag,
   token: text,
   tokenFile: text,
   caFile: text,
@@ -61,10 +65,13 @@ const REQUEST_OPTIONS = {
   pool: [(value) => Array.isArray(value) && value.length > 0 && value.every(isString), "a non-empty array of strings"],
   supersede: flag,
   metadata,
+  owner: text,
+  ttlMs,
+  holdMs: [(value) => typeof value === "number" && value >= 0 && value <= DAY_MS, `from 0 to ${DAY_MS}`],
 };
 
 /** @type {Record<keyof import("../lockd").LeadOptions, Rule>} */
-const LEAD_OPTIONS = { signal, metadata };
+const LEAD_OPTIONS = { signal, metadata, owner: text, ttlMs };
 
 const STATE_OPTIONS = { signal };
 

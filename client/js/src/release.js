@@ -3,8 +3,7 @@
 const { randomUUID } = require("node:crypto");
 const { now } = require("./clock");
 const { FailureLog } = require("./failure");
-const { sendUntilServed } = require("./retry");
-const { withTimeout } = require("./signals");
+const { sendWithin } = require("./retry");
 
 // Between these bounds, a release is retried until the lease is about to expire anyway.
 const MIN_TIMEOUT_MS = 1000;
@@ -21,11 +20,37 @@ async function release(transport, grant) {
   if (grant.isLeaseGone) {
     return null;
   }
+  const problems = await Promise.all(buildRequests(grant).map((request) => send(transport, grant, request)));
+  return problems.find(Boolean) || null;
+}
+
+/**
+ * Names go in the body or the query, where no proxy changes them. Only the route for one lock has a lock-delay.
+ * @param {import("./grant").Grant} grant
+ * @returns {import("./transport").Request[]}
+ */
+function buildRequests({ lease, locks, holdUntil }) {
+  const delayMs = Math.ceil(holdUntil - now());
+  if (delayMs <= 0) {
+    const [path, body] = ["/v1/multilock/release", { lease, locks }];
+    return [{ path, namespace: locks[0].namespace, key: randomUUID(), body, isFromHolder: true }];
+  }
+  return locks.map(({ namespace, lock, token }) => ({
+    path: `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/release?lock=${encodeURIComponent(lock)}`,
+    namespace, key: randomUUID(), body: { lease, token, lock_delay: `${delayMs}ms` }, isFromHolder: true,
+  }));
+}
+
+/**
+ * @param {import("./transport").Transport} transport
+ * @param {import("./grant").Grant} grant
+ * @param {import("./transport").Request} request
+ * @returns {Promise<import("./errors").LockdError | null>}
+ */
+async function send(transport, grant, request) {
   const action = `release ${grant.want.names.join(", ")}`;
-  const { lease, locks } = grant;
-  const request = { path: "/v1/multilock/release", key: randomUUID(), body: { lease, locks } };
   const timeoutMs = Math.min(Math.max(grant.deadline - now(), MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
-  const outcome = await withTimeout(timeoutMs, null, (signal) => sendUntilServed(transport, request, signal));
+  const outcome = await sendWithin(transport, request, timeoutMs);
   if (outcome instanceof FailureLog) {
     return outcome.toError(action);
   }

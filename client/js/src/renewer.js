@@ -1,8 +1,8 @@
 "use strict";
 
 const { now } = require("./clock");
-const { Failure } = require("./failure");
-const { CALL_TIMEOUT_MS, pauseAfter } = require("./retry");
+const { Failure, FailureLog } = require("./failure");
+const { CALL_TIMEOUT_MS, pauseAfter, sendHedged, sendWithin } = require("./retry");
 const { isObject } = require("./settings");
 
 /** @typedef {import("./grant").Grant} Grant */
@@ -44,13 +44,13 @@ class Lane {
 }
 
 /**
- * Renews the grants of a client in batches, and loses those that it cannot keep. Its timer runs, and keeps the process
- * alive, only while there are grants.
+ * Renews grants with similar TTLs in batches, and loses those that it cannot keep. Its timer runs, and keeps the
+ * process alive, only while there are grants.
  */
 class Renewer {
   /**
    * @param {import("./transport").Transport} transport
-   * @param {number} ttlMs
+   * @param {number} ttlMs none of the grants has a shorter one
    */
   constructor(transport, ttlMs) {
     this.transport = transport;
@@ -108,7 +108,7 @@ class Renewer {
     let next = Infinity;
     for (const grant of this.grants) {
       if (grant.check(time)) {
-        next = Math.min(next, grant.deadline);
+        next = Math.min(next, grant.deadline, grant.hasLongTTL ? this.stepLongTTL(grant, time) : Infinity);
       } else {
         this.remove(grant);
       }
@@ -119,6 +119,39 @@ class Renewer {
   }
 
   /**
+   * Starts to shorten the TTL of a lease if that is due.
+   * @private
+   * @param {Grant} grant
+   * @param {number} time
+   * @returns {number} when it needs the next step
+   */
+  stepLongTTL(grant, time) {
+    if (time >= grant.shortenAt) {
+      grant.shortenAt = Infinity;
+      this.shortenTTL(grant);
+    }
+    return grant.shortenAt;
+  }
+
+  /**
+   * Gives a lease the TTL of its lock in place of the hold, which also renews it. The cluster keeps earlier promises.
+   * @private
+   * @param {Grant} grant
+   */
+  shortenTTL(grant) {
+    const { locks: [{ namespace }], ttlMs } = grant.want;
+    const path = `/v1/leases/${encodeURIComponent(grant.lease)}/keepalive`;
+    const request = { path, namespace, body: { ttl: `${ttlMs}ms` } };
+    sendWithin(this.transport, request, ttlMs / 3, grant.work.signal).then((outcome) => {
+      grant.shortenAt = now() + ttlMs / 3;
+      if (!(outcome instanceof FailureLog)) {
+        const { node, sentAt, failure, body } = outcome;
+        grant.hasLongTTL = !applyResult(grant, node, sentAt, failure ? { code: failure.code || "unknown" } : body);
+      }
+    });
+  }
+
+  /**
    * Starts the lane's keepalive if it is due.
    * @private
    * @param {Lane} lane
@@ -126,7 +159,8 @@ class Renewer {
    * @returns {number} when it needs the next step
    */
   stepLane(lane, time) {
-    const members = [...this.grants].filter((grant) => grant.isFailing === (lane === this.failing));
+    const isInLane = (/** @type {Grant} */ grant) => grant.isFailing === (lane === this.failing);
+    const members = [...this.grants].filter((grant) => isInLane(grant) && needsKeepalive(grant, time));
     if (lane.request || members.length === 0) {
       return Infinity;
     }
@@ -146,11 +180,16 @@ class Renewer {
    */
   async renew(lane, batch) {
     const { nodes } = this.transport;
-    const node = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
-    const request = { path: "/v1/leases/keepalive", body: { leases: batch.map((grant) => grant.lease) } };
-    const timeoutMs = Math.min(this.ttlMs / 6, CALL_TIMEOUT_MS);
+    const first = lane.node && nodes.order.includes(lane.node) ? lane.node : nodes.choose();
+    const leases = batch.map((grant) => grant.lease);
+    const request = { path: "/v1/leases/keepalive", body: { leases }, isFromHolder: true };
+    const timeoutMs = Math.min(shortestTTL(batch) / 6, CALL_TIMEOUT_MS);
     const signal = lane.beginRequest();
-    const { sentAt, failure, body: { results } } = await this.transport.send(node, request, timeoutMs, signal);
+    // A second node that is cut off fails quickly, and must not cancel a first one that is only slow.
+    const outcome = await sendHedged(this.transport, first, request, timeoutMs, signal, (candidate) => {
+      return !candidate.failure && (candidate.node === first || !hasFailedResult(candidate.body.results));
+    });
+    const { node, sentAt, failure, body: { results } } = outcome;
     if (signal.aborted) {
       return;
     }
@@ -206,6 +245,33 @@ class Renewer {
     // In a partition, a balancer may send most retries to nodes that cannot serve them.
     lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), this.ttlMs / 30);
   }
+}
+
+/**
+ * A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL for so
+ * long that it would soon expire, as during an upgrade of the cluster.
+ * @param {Grant} grant
+ * @param {number} time
+ * @returns {boolean}
+ */
+function needsKeepalive(grant, time) {
+  return !grant.hasLongTTL || grant.deadline - time <= (grant.want.ttlMs * 2) / 3;
+}
+
+/**
+ * @param {Grant[]} grants
+ * @returns {number}
+ */
+function shortestTTL(grants) {
+  return Math.min(...grants.map((grant) => grant.want.ttlMs));
+}
+
+/**
+ * @param {unknown} results
+ * @returns {boolean}
+ */
+function hasFailedResult(results) {
+  return !Array.isArray(results) || results.some((result) => result?.code && result.code !== "lease_not_found");
 }
 
 /**

@@ -1,12 +1,20 @@
 "use strict";
 
 const { FailureLog } = require("./failure");
-const { sleep } = require("./signals");
+const { link, sleep } = require("./signals");
+const { setPatientTimeout } = require("./timers");
 
 /** @typedef {import("./transport").Transport} Transport */
+/** @typedef {import("./transport").Request} Request */
+/** @typedef {import("./transport").Outcome} Outcome */
 
 /** How much longer than its wait a request may take before another node gets it. */
 const CALL_TIMEOUT_MS = 3000;
+/**
+ * How long a node may be silent before another one gets the request too. Sooner would rarely help: if the silent node
+ * is the leader, the others need about this long to elect a new one.
+ */
+const HEDGE_DELAY_MS = 1000;
 // The first pause is short, because a waiter without a connection keeps its place in the queue only briefly.
 const MIN_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2000;
@@ -26,17 +34,74 @@ function pauseAfter(failures, nodeCount, retryAfterMs) {
 }
 
 /**
- * Retries a request until a node serves or refuses it.
- * @param {Transport} transport
- * @param {import("./transport").Request} request must be safe to retry
- * @param {AbortSignal} signal
- * @returns {Promise<import("./transport").Outcome | FailureLog>} the failures if the signal has aborted first
+ * @param {Outcome} outcome
+ * @returns {boolean} whether a node has served or refused the request
  */
-async function sendUntilServed(transport, request, signal) {
-  const log = new FailureLog();
+function isServed({ failure }) {
+  return !failure || !failure.isRetryable;
+}
+
+/**
+ * Sends a request that is safe to retry to a node, and if that is slow, also to another one.
+ * @param {Transport} transport
+ * @param {import("./nodes").Node} node
+ * @param {Request} request
+ * @param {number} timeoutMs of each of them
+ * @param {AbortSignal} signal
+ * @param {(outcome: Outcome) => boolean} [isFinal] whether an outcome is good enough to cancel the other request
+ * @returns {Promise<Outcome>} the first final outcome, or else the last one
+ */
+function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isServed) {
+  return new Promise((resolve) => {
+    const requests = new AbortController();
+    const unlink = link(signal, requests);
+    let open = 0;
+    let isDone = false;
+    /** @type {Outcome | null} The last one with a response. */
+    let best = null;
+    const send = async (/** @type {import("./nodes").Node} */ to, /** @type {boolean} */ isSecond) => {
+      open++;
+      const outcome = await transport.send(to, request, timeoutMs, requests.signal);
+      open--;
+      best = outcome.failure && !isFinal(outcome) && best ? best : outcome;
+      if (isDone || (open > 0 && !isFinal(outcome))) {
+        return;
+      }
+      isDone = true;
+      cancelSecond();
+      unlink();
+      if (open > 0) {
+        requests.abort();
+      }
+      if (open > 0 && isSecond) {
+        transport.noteSilence(node, false);
+      }
+      resolve(best);
+    };
+    // A node takes half the timeout of a keepalive to report a group without a leader.
+    const delayMs = Math.min(HEDGE_DELAY_MS, (timeoutMs * 2) / 3);
+    const cancelSecond = setPatientTimeout(() => send(transport.nodes.choose([node]), true), delayMs);
+    send(node, false);
+  });
+}
+
+/**
+ * Retries a request that does not wait until a node serves or refuses it.
+ * @param {Transport} transport
+ * @param {Request} request must be safe to retry
+ * @param {AbortSignal} signal
+ * @param {FailureLog} [log]
+ * @returns {Promise<Outcome | FailureLog>} the failures if the signal has aborted first
+ */
+async function sendUntilServed(transport, request, signal, log = new FailureLog()) {
   for (let failures = 1; !signal.aborted; failures++) {
-    const outcome = await transport.send(transport.nodes.choose(), request, CALL_TIMEOUT_MS, signal);
-    if (!outcome.failure || !outcome.failure.isRetryable) {
+    const endTurn = await transport.crowd.takeTurn(request.namespace || "", signal);
+    if (!endTurn) {
+      break;
+    }
+    const outcome = await sendHedged(transport, transport.nodes.choose(), request, CALL_TIMEOUT_MS, signal);
+    endTurn(isServed(outcome));
+    if (!outcome.failure || isServed(outcome)) {
       return outcome;
     }
     if (!signal.aborted) {
@@ -47,4 +112,23 @@ async function sendUntilServed(transport, request, signal) {
   return log;
 }
 
-module.exports = { CALL_TIMEOUT_MS, pauseAfter, sendUntilServed };
+/**
+ * Like sendUntilServed, with a timeout that allows for the client's other requests.
+ * @param {Transport} transport
+ * @param {Request} request
+ * @param {number} timeoutMs
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Outcome | FailureLog>}
+ */
+async function sendWithin(transport, request, timeoutMs, signal) {
+  const controller = new AbortController();
+  const log = new FailureLog();
+  const unlink = link(signal, controller);
+  const cancel = transport.crowd.setTimeout(() => controller.abort(), timeoutMs, log);
+  const outcome = await sendUntilServed(transport, request, controller.signal, log);
+  cancel();
+  unlink();
+  return outcome;
+}
+
+module.exports = { CALL_TIMEOUT_MS, HEDGE_DELAY_MS, isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin };

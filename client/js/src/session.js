@@ -3,16 +3,21 @@
 const dns = require("node:dns");
 const os = require("node:os");
 const path = require("node:path");
-const { acquire } = require("./acquire");
 const { parseAddresses } = require("./addresses");
+const { now } = require("./clock");
 const { ClusterCheck } = require("./cluster");
 const { tlsSource, tokenSource } = require("./credentials");
+const { Crowd } = require("./crowd");
 const { ClientClosedError, LockdError, LockLostError } = require("./errors");
 const { NodeList } = require("./nodes");
 const { modeOf, parseName } = require("./options");
+const { OutageWarnings } = require("./outage");
+const { acquireInTurn } = require("./queue");
 const { release } = require("./release");
 const { Renewer } = require("./renewer");
+const { isSwitchedOn } = require("./settings");
 const { link } = require("./signals");
+const { SupersedeOrder } = require("./supersede");
 const { Transport } = require("./transport");
 
 /** @typedef {import("../lockd").Lock} Lock */
@@ -33,12 +38,21 @@ class Session {
     this.owner = options.owner === undefined ? defaultOwner() : options.owner;
     this.ttlMs = Math.round(options.ttlMs || DEFAULT_TTL_MS);
     this.transport = new Transport(
-      new NodeList(addresses, options.lookup || dns.lookup),
+      new NodeList(addresses, options.lookup || dns.lookup, options.shuffle ?? isSwitchedOn("LOCKD_SHUFFLE_ADDRS")),
       tokenSource(options, addresses, warnOf),
       tlsSource(options, addresses, warnOf),
       new ClusterCheck(options.clusterId, warnOf),
+      new Crowd(options.localQueue ?? true),
     );
-    this.renewer = new Renewer(this.transport, this.ttlMs);
+    /** @type {import("./acquire").Environment} */
+    this.environment = {
+      transport: this.transport,
+      outages: new OutageWarnings(this.warn),
+      addCleanup: (cleanup) => this.track(cleanup.then((problem) => problem && this.warn(problem))),
+    };
+    this.supersedeOrder = new SupersedeOrder(this.environment);
+    /** @type {Map<number, Renewer>} */
+    this.renewers = new Map();
     /** @type {Set<AbortController>} What close() aborts. */
     this.controllers = new Set();
     /** @type {Set<Promise<unknown>>} What close() waits for. They never reject. */
@@ -97,19 +111,31 @@ class Session {
       throw new TypeError("the option supersede needs a single lock");
     }
     const { limit, permits, slots, pool, supersede, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
-    const { transport, warn, owner, ttlMs } = this;
+    const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0 } = options;
     const want = {
-      names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, ttlMs, waitMs,
-      supersede,
+      names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede,
+      ttlMs: Math.round(ttlMs),
+      holdMs: Math.round(holdMs),
       slots: slots || undefined, // older nodes refuse the member even if it is false
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
       metadata: metadata && { ...metadata },
     };
-    const addCleanup = (/** @type {Promise<LockdError | null>} */ cleanup) => {
-      this.track(cleanup.then((problem) => problem && warn(problem)));
-    };
-    return acquire({ transport, warn, addCleanup }, want, signal);
+    return supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
+  }
+
+  /**
+   * Returns the renewer for the TTLs that are within a factor of two of this one. So a lock with a short TTL neither
+   * waits for a slow request of the others, nor has them renewed at its pace.
+   * @private
+   * @param {number} ttlMs
+   * @returns {Renewer}
+   */
+  renewerFor(ttlMs) {
+    const leastMs = 2 ** Math.floor(Math.log2(ttlMs));
+    const renewer = this.renewers.get(leastMs) || new Renewer(this.transport, leastMs);
+    this.renewers.set(leastMs, renewer);
+    return renewer;
   }
 
   /**
@@ -117,16 +143,25 @@ class Session {
    * @template T
    * @param {Grant} grant
    * @param {(lock: Lock) => T} callback
+   * @param {AbortSignal} signal of the call: if it has aborted, the callback does not run
    * @returns {Promise<Awaited<T>>}
    */
-  async hold(grant, callback) {
-    this.renewer.add(grant);
+  async hold(grant, callback, signal) {
+    const renewer = this.renewerFor(grant.want.ttlMs);
+    renewer.add(grant);
     this.controllers.add(grant.work);
-    const call = async () => callback(grant.toLock());
+    const call = async () => {
+      const lock = grant.toLock();
+      // Either may have aborted since the grant arrived.
+      signal.throwIfAborted();
+      lock.signal.throwIfAborted();
+      grant.holdUntil = now() + grant.want.holdMs;
+      return callback(lock);
+    };
     const [result] = await Promise.allSettled([call()]);
     grant.finish();
     this.controllers.delete(grant.work);
-    this.renewer.remove(grant);
+    renewer.remove(grant);
     const problem = await release(this.transport, grant);
     if (problem) {
       this.warn(problem);
@@ -156,7 +191,8 @@ class Session {
   /** @private */
   async drain() {
     const timer = setTimeout(() => {
-      const names = [...this.renewer.grants].flatMap((grant) => grant.want.names).join(", ");
+      const names = [...this.renewers.values()].flatMap((renewer) => [...renewer.grants])
+        .flatMap((grant) => grant.want.names).join(", ");
       if (names !== "") {
         const advice = "a callback should return when lock.signal aborts, and must not await close()";
         this.warn(new LockdError(`close() still waits for the callbacks of ${names}: ${advice}`));

@@ -34,6 +34,15 @@ function optionOrVariable(value, option, variable) {
 }
 
 /**
+ * Reads a variable for a setting that is always safe, so an unknown value counts as true.
+ * @param {string} variable
+ * @returns {boolean}
+ */
+function isSwitchedOn(variable) {
+  return !["", "0", "false"].includes(clean(process.env[variable] || "").toLowerCase());
+}
+
+/**
  * Reads a file in UTF-8, or in UTF-16 with a BOM. The error does not show the path, which may be a misplaced secret.
  * @param {Setting} file
  * @returns {string}
@@ -61,4 +70,4 @@ function isObject(value) {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-module.exports = { clean, optionOrVariable, readText, isObject };
+module.exports = { clean, isSwitchedOn, optionOrVariable, readText, isObject };

@@ -1,5 +1,7 @@
 "use strict";
 
+const { setPatientTimeout } = require("./timers");
+
 /**
  * Resolves after a time, or as soon as the signal aborts.
  * @param {number} ms
@@ -28,12 +30,12 @@ function sleep(ms, signal) {
  */
 async function withTimeout(ms, parent, work) {
   const controller = new AbortController();
-  const timer = setTimeout(() => controller.abort(), ms);
+  const cancel = setPatientTimeout(() => controller.abort(), ms);
   const unlink = link(parent, controller);
   try {
     return await work(controller.signal);
   } finally {
-    clearTimeout(timer);
+    cancel();
     unlink();
   }
 }

@@ -1,34 +1,80 @@
 "use strict";
 
+const { now } = require("./clock");
 const { LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { parseName } = require("./options");
-const { sendUntilServed } = require("./retry");
-const { withTimeout } = require("./signals");
+const { CALL_TIMEOUT_MS, isServed, pauseAfter, sendWithin } = require("./retry");
+const { sleep } = require("./signals");
+
+/** @typedef {import("./transport").Request} Request */
+/** @typedef {import("./transport").Outcome} Outcome */
+/** @typedef {import("../lockd").LockState} LockState */
 
 const STATE_TIMEOUT_MS = 10000;
+// A node that hangs can hide a change for this long.
+const WATCH_WAIT_MS = 10000;
 
 /**
  * @param {import("./transport").Transport} transport
  * @param {string} name
  * @param {AbortSignal} signal
- * @returns {Promise<import("../lockd").LockState>}
+ * @returns {Promise<LockState>}
  */
-async function readState(transport, name, signal) {
+function readState(transport, name, signal) {
+  return read(name, [], signal, (request) => sendWithin(transport, request, STATE_TIMEOUT_MS, signal));
+}
+
+/**
+ * Reads a lock when its index has grown, or after a while. It keeps trying while no node responds.
+ * @param {import("./acquire").Environment} environment
+ * @param {string} name
+ * @param {number} index -1 reads it immediately
+ * @param {AbortSignal} signal
+ * @returns {Promise<LockState>}
+ */
+function readChange({ transport, outages }, name, index, signal) {
+  const waitMs = index < 0 ? 0 : WATCH_WAIT_MS;
+  return read(name, index < 0 ? [] : [`index=${index}`, `wait=${waitMs}ms`], signal, async (request) => {
+    const log = new FailureLog();
+    for (let failures = 1, since = now(); !signal.aborted; failures++) {
+      const outcome = await transport.send(transport.nodes.choose(), request, waitMs + CALL_TIMEOUT_MS, signal);
+      const { failure, sentAt } = outcome;
+      if (!failure || isServed(outcome) || signal.aborted) {
+        return outcome;
+      }
+      if (now() - sentAt > CALL_TIMEOUT_MS && !failure.isSilence) {
+        since = now(); // it is no outage if a proxy ends each request after a while
+      }
+      log.add(failure);
+      outages.noteFailure(since, `watch ${name}`, log);
+      await sleep(pauseAfter(failures, transport.nodes.size, failure.retryAfterMs), signal);
+    }
+    return log;
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} parameters of the query
+ * @param {AbortSignal} signal
+ * @param {(request: Request) => Promise<Outcome | FailureLog>} send
+ * @returns {Promise<LockState>}
+ */
+async function read(name, parameters, signal, send) {
   const { namespace, lock } = parseName(name);
   const action = `read ${name}`;
-  const locks = `/v1/namespaces/${encodeURIComponent(namespace)}/locks`;
   const escaped = encodeURIComponent(lock);
-  const outcome = await withTimeout(STATE_TIMEOUT_MS, signal, async (bounded) => {
-    // A proxy may decode the path, but leaves the query alone.
-    if (escaped !== lock) {
-      const first = await sendUntilServed(transport, { path: `${locks}/-?lock=${escaped}` }, bounded);
-      if (first instanceof FailureLog || !first.failure || !mayBeFromOlderNode(first.failure, namespace)) {
-        return first;
-      }
-    }
-    return sendUntilServed(transport, { path: `${locks}/${escaped}` }, bounded);
-  });
+  const sendFor = (/** @type {string} */ segment, /** @type {string[]} */ query) => {
+    const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/${segment}`;
+    return send({ path: query.length > 0 ? `${path}?${query.join("&")}` : path, namespace });
+  };
+  // A proxy may decode the path, but leaves the query alone.
+  let outcome = escaped === lock ? null : await sendFor("-", [`lock=${escaped}`, ...parameters]);
+  const refusal = outcome instanceof FailureLog ? null : outcome?.failure;
+  if (!outcome || (refusal && mayBeFromOlderNode(refusal, namespace))) {
+    outcome = await sendFor(escaped, parameters);
+  }
   signal.throwIfAborted();
   if (outcome instanceof FailureLog) {
     throw outcome.toError(action);
@@ -39,7 +85,7 @@ async function readState(transport, name, signal) {
   if (outcome.body.namespace !== namespace || outcome.body.lock !== lock) {
     throw new LockdError(`${action}: the response is about another lock; a proxy may have changed the path`);
   }
-  return /** @type {import("../lockd").LockState} */ (/** @type {unknown} */ (outcome.body));
+  return /** @type {LockState} */ (/** @type {unknown} */ (outcome.body));
 }
 
 /**
@@ -51,4 +97,4 @@ function mayBeFromOlderNode(failure, namespace) {
   return failure.status === 400 || failure.problem.needs === `read:${namespace}/-`;
 }
 
-module.exports = { readState };
+module.exports = { readChange, readState };

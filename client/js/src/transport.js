@@ -4,9 +4,11 @@ const http = require("node:http");
 const https = require("node:https");
 const net = require("node:net");
 const { now } = require("./clock");
+const { Connections } = require("./connections");
 const { messageOf } = require("./errors");
 const { Failure } = require("./failure");
 const { isObject } = require("./settings");
+const { setPatientTimeout } = require("./timers");
 
 /** @typedef {import("./nodes").Node} Node */
 
@@ -15,6 +17,8 @@ const { isObject } = require("./settings");
  * @property {string} path with the query
  * @property {object} [body] makes it a POST
  * @property {string} [key] the Idempotency-Key
+ * @property {string} [namespace] that it concerns, or the first of several
+ * @property {boolean} [isFromHolder] whether it may use a reserved connection
  */
 
 /**
@@ -26,8 +30,7 @@ const { isObject } = require("./settings");
  */
 
 const MAX_RESPONSE_BYTES = 16 << 20;
-// The timeout closes idle connections before a node does.
-const AGENT_OPTIONS = { keepAlive: true, timeout: 60000, maxFreeSockets: 100 };
+const CONNECT_TIMEOUT_MS = 3000;
 
 /** Sends single requests. It follows no redirects, which would take the credentials elsewhere. */
 class Transport {
@@ -36,15 +39,15 @@ class Transport {
    * @param {import("./credentials").TokenSource} tokens
    * @param {() => import("node:tls").SecureContext | undefined} secureContext
    * @param {import("./cluster").ClusterCheck} cluster
+   * @param {import("./crowd").Crowd} crowd
    */
-  constructor(nodes, tokens, secureContext, cluster) {
+  constructor(nodes, tokens, secureContext, cluster, crowd) {
+    this.crowd = crowd;
     this.cluster = cluster;
     this.nodes = nodes;
     this.tokens = tokens;
     this.secureContext = secureContext;
-    this.plainAgent = new http.Agent(AGENT_OPTIONS);
-    // A resumed session would keep a client certificate that has been replaced.
-    this.tlsAgent = new https.Agent({ ...AGENT_OPTIONS, maxCachedSessions: 0 });
+    this.connections = new Connections();
   }
 
   /**
@@ -58,12 +61,17 @@ class Transport {
   async send(node, request, timeoutMs, signal) {
     const sentAt = now();
     const exchange = new AbortController();
-    const progress = { isConnected: false };
+    const progress = { isConnected: false, hasTimedOut: false };
     const cancel = () => exchange.abort(new Error("the request was cancelled"));
-    const timer = setTimeout(() => {
-      exchange.abort(new Error("no response in time"));
-      this.closeIdleConnections(); // they may be as dead as this one
-    }, timeoutMs);
+    const timeOut = (/** @type {string} */ what) => {
+      progress.hasTimedOut = true;
+      exchange.abort(new Error(`no ${what} in time`));
+      this.noteSilence(node, Boolean(request.isFromHolder));
+    };
+    const timers = [setPatientTimeout(() => timeOut("response"), timeoutMs)];
+    if (timeoutMs > CONNECT_TIMEOUT_MS) {
+      timers.push(setPatientTimeout(() => progress.isConnected || timeOut("connection"), CONNECT_TIMEOUT_MS));
+    }
     signal.addEventListener("abort", cancel);
     let result;
     try {
@@ -81,8 +89,9 @@ class Transport {
     } catch (error) {
       const detail = describeError(exchange.signal.aborted ? exchange.signal.reason : error);
       result = new Failure(node, 0, { detail }, progress.isConnected);
+      result.isSilence = progress.hasTimedOut;
     } finally {
-      clearTimeout(timer);
+      timers.forEach((stop) => stop());
       signal.removeEventListener("abort", cancel);
     }
     if (!(result instanceof Failure)) {
@@ -92,6 +101,16 @@ class Transport {
       this.nodes.noteFailure(node);
     }
     return { node, sentAt, failure: result, body: {} };
+  }
+
+  /**
+   * Moves on from a node that has not responded. Idle connections may be as dead as that of the request.
+   * @param {Node} node
+   * @param {boolean} includesReserved
+   */
+  noteSilence(node, includesReserved) {
+    this.nodes.noteFailure(node);
+    this.connections.close(includesReserved);
   }
 
   /**
@@ -116,10 +135,33 @@ class Transport {
    * @param {{isConnected: boolean}} progress
    * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
-  exchange({ address, ip }, request, token, signal, progress) {
+  async exchange(node, request, token, signal, progress) {
+    signal.throwIfAborted();
+    const connection = this.connections.take(node, Boolean(request.isFromHolder));
+    try {
+      const response = await this.exchangeOn(connection, request, token, signal, progress);
+      const isGrant = response.status === 200 && request.path.includes("/acquire");
+      this.connections.put(connection, Boolean(request.isFromHolder) || isGrant);
+      return response;
+    } catch (error) {
+      connection.agent.destroy();
+      throw error;
+    }
+  }
+
+  /**
+   * @private
+   * @param {import("./connections").Connection} connection
+   * @param {Request} request
+   * @param {string} token
+   * @param {AbortSignal} signal
+   * @param {{isConnected: boolean}} progress
+   * @returns {Promise<{status: number, clusterId: string, text: string}>}
+   */
+  exchangeOn({ node: { address, ip }, agent }, request, token, signal, progress) {
     return new Promise((resolve, reject) => {
-      signal.throwIfAborted();
       const options = {
+        agent,
         method: request.body ? "POST" : "GET",
         host: ip,
         port: address.port,
@@ -127,20 +169,17 @@ class Transport {
         headers: this.headers(address, request, token),
       };
       const tlsOptions = () => ({
-        agent: this.tlsAgent,
         secureContext: this.secureContext(),
         servername: net.isIP(address.hostname) ? "" : address.hostname,
       });
-      const outgoing = address.isTLS
-        ? https.request({ ...options, ...tlsOptions() })
-        : http.request({ ...options, agent: this.plainAgent });
+      const outgoing = address.isTLS ? https.request({ ...options, ...tlsOptions() }) : http.request(options);
       signal.addEventListener("abort", () => {
         reject(signal.reason);
         outgoing.destroy();
       });
       outgoing.on("socket", (socket) => {
-        progress.isConnected = outgoing.reusedSocket;
-        if (!outgoing.reusedSocket) {
+        progress.isConnected = !socket.connecting && !socket.destroyed;
+        if (socket.connecting) {
           socket.once(address.isTLS ? "secureConnect" : "connect", () => {
             progress.isConnected = true;
           });
@@ -173,18 +212,8 @@ class Transport {
     return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== ""));
   }
 
-  /** @private */
-  closeIdleConnections() {
-    for (const agent of [this.plainAgent, this.tlsAgent]) {
-      for (const socket of Object.values(agent.freeSockets).flatMap((sockets) => sockets || [])) {
-        socket.destroy();
-      }
-    }
-  }
-
   close() {
-    this.plainAgent.destroy();
-    this.tlsAgent.destroy();
+    this.connections.close(true);
   }
 }
 

@@ -3,7 +3,7 @@
 const { FailureLog } = require("./failure");
 const { Grant } = require("./grant");
 const { release } = require("./release");
-const { sendUntilServed } = require("./retry");
+const { sendUntilServed, sendWithin } = require("./retry");
 const { sleep, withTimeout } = require("./signals");
 
 const WITHDRAW_TIMEOUT_MS = 5000;
@@ -23,21 +23,19 @@ const PLACE_TIMEOUT_MS = 1500;
  * @param {Request} original
  * @returns {Promise<import("./errors").LockdError | null>} why the outcome is unknown; a grant then expires
  */
-function withdraw(transport, want, original) {
-  return withTimeout(WITHDRAW_TIMEOUT_MS, null, async (signal) => {
-    const path = `${original.path}${original.path.includes("?") ? "&" : "?"}cancel=true`;
-    let outcome = await sendUntilServed(transport, { ...original, path }, signal);
-    // Older nodes have no supersede, with which one more acquire could cancel others.
-    if (!(outcome instanceof FailureLog) && outcome.failure && !want.supersede) {
-      outcome = await findLateGrant(transport, original, signal);
-    }
-    if (outcome instanceof FailureLog) {
-      return outcome.toError(`cancel the wait for ${want.names.join(", ")}`);
-    }
-    // The withdrawal itself returns a grant only if a proxy has dropped its query.
-    const grant = outcome.failure ? null : Grant.from(want, outcome);
-    return grant && release(transport, grant);
-  });
+async function withdraw(transport, want, original) {
+  const path = `${original.path}${original.path.includes("?") ? "&" : "?"}cancel=true`;
+  let outcome = await sendWithin(transport, { ...original, path }, WITHDRAW_TIMEOUT_MS);
+  // Older nodes have no supersede, with which one more acquire could cancel others.
+  if (!(outcome instanceof FailureLog) && outcome.failure && !want.supersede) {
+    outcome = await withTimeout(WITHDRAW_TIMEOUT_MS, null, (signal) => findLateGrant(transport, original, signal));
+  }
+  if (outcome instanceof FailureLog) {
+    return outcome.toError(`cancel the wait for ${want.names.join(", ")}`);
+  }
+  // The withdrawal itself returns a grant only if a proxy has dropped its query.
+  const grant = outcome.failure ? null : Grant.from(want, outcome);
+  return grant && release(transport, grant);
 }
 
 /**

@@ -44,7 +44,8 @@ test("each address of a name is a node, and a resolver that hangs later does no 
   const port = Number(ADDR.split(":")[1]);
   const hosts = [];
   await listen(t, (request) => hosts.push(request.headers.host), port, "127.0.0.2");
-  let lookups = 0;
+  let [lookups, rank] = [0, 0];
+  t.mock.method(Math, "random", () => rank++ / 1e6); // the shuffle keeps the resolver's order
   const lookup = (hostname, options, callback) => {
     if (++lookups === 1) {
       callback(null, [{ address: "127.0.0.2" }, { address: "127.0.0.1" }]);

@@ -41,16 +41,16 @@ test("the deadline counts from sending, only moves forward, and a loss is final"
 });
 
 test("the requests of a wait overlap, and the last one ends with the wait", () => {
-  for (const totalMs of [0, 50, 6000, 6001, 10000, 75000, 3600000]) {
+  for (const totalMs of [0, 50, 1000, 1500, 10000, 50000, 75000, 3600000]) {
     const plan = new WaitPlan(0, totalMs);
     let sentAt = 0;
-    for (let next = plan.nextRequestAt(0, true); next !== null; next = plan.nextRequestAt(sentAt, false)) {
+    for (let next = plan.secondAt(0); !plan.isLast(sentAt); next = plan.successorAt(sentAt, true)) {
       assert.ok(next > sentAt && next < sentAt + plan.requestWaitMs);
-      assert.equal(plan.isOver(sentAt), false);
+      assert.equal(plan.isOver(sentAt, sentAt + plan.requestWaitMs), false);
       sentAt = next;
     }
     assert.equal(sentAt + plan.requestWaitMs, totalMs);
-    assert.ok(plan.requestWaitMs <= 50000 && plan.isOver(totalMs));
+    assert.ok(plan.requestWaitMs <= 50000 && plan.isOver(sentAt, totalMs));
   }
 });
 
@@ -75,6 +75,25 @@ test("a name's nodes follow the resolver, and outlast its failures", async () =>
   ]) {
     result = found;
     await nodes.resolve(address);
-    assert.deepEqual(nodes.order.map((node) => node.ip), want);
+    assert.deepEqual(nodes.order.map((node) => node.ip).sort(), want);
+  }
+});
+
+test("clients spread over the addresses of a name, and over a list only if it is shuffled", async () => {
+  const lookup = (hostname, options, callback) => callback(null, ["a", "b", "::1"].map((address) => ({ address })));
+  for (const [addrs, isShuffled, want] of [
+    ["lockd.test:1", false, ["a", "b"]],
+    ["10.0.0.1,10.0.0.2", false, ["10.0.0.1"]],
+    ["10.0.0.1,10.0.0.2", true, ["10.0.0.1", "10.0.0.2"]],
+  ]) {
+    const first = new Set();
+    for (let i = 0; i < 100; i++) {
+      const nodes = new NodeList(parseAddresses(addrs), lookup, isShuffled);
+      if (nodes.choose().ip === "") {
+        await nodes.resolve(nodes.choose().address);
+      }
+      first.add(nodes.choose().ip);
+    }
+    assert.deepEqual([...first].sort(), want);
   }
 });

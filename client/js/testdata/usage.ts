@@ -13,7 +13,13 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   const slots: readonly number[] = await client.request("a/b", { limit: 2, slots: true }, (lock) => lock.slots);
   const successor: string = new SupersededError([resource, slots].join()).supersededBy.owner;
   await client.request(successor, { supersede: true }, () => {});
+  await (await client.acquire("a/b", { holdMs: 1000, owner: "me", ttlMs: 5000 }))[Symbol.asyncDispose]();
+  for await (const state of client.watch("a/b", { signal })) {
+    state.holders[0].metadata?.address.trim();
+  }
 
+  // @ts-expect-error: the lock may be null
+  await (await client.acquire("a/b", { ifAvailable: true })).release();
   // @ts-expect-error: the lock may be null
   await client.request("a/b", { ifAvailable: true }, (lock) => lock.token);
   // @ts-expect-error: the lock may be null

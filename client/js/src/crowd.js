@@ -1,0 +1,80 @@
+"use strict";
+
+// Each open request needs a connection, so a thousand callers could use up the files of their process and the
+// connections of a node. docs/writing-a-client.md explains these bounds.
+
+const { now } = require("./clock");
+const { Gates } = require("./gates");
+const { setPatientTimeout } = require("./timers");
+
+const MAX_WAITS_PER_LOCK = 32;
+const MAX_SPARES = 8;
+const MANY_WAITS = MAX_WAITS_PER_LOCK + 8;
+const MAX_SHORT_REQUESTS = 32;
+// Leaves room for others while the group of one namespace has no leader.
+const MAX_SHORT_REQUESTS_PER_LINE = 24;
+const PROGRESS_MS = 1000;
+
+/** The bounds on the requests of one client. */
+class Crowd {
+  /** @param {boolean} hasLocalQueue */
+  constructor(hasLocalQueue) {
+    const bound = (/** @type {number} */ size) => (hasLocalQueue ? size : Infinity);
+    /** By lock: for the calls that wait at the cluster. */
+    this.seats = new Gates(bound(MAX_WAITS_PER_LOCK));
+    /** For the waits that have a second request. */
+    this.spares = new Gates(MAX_SPARES);
+    this.lines = new Gates(bound(MAX_SHORT_REQUESTS_PER_LINE));
+    this.shortRequests = new Gates(bound(MAX_SHORT_REQUESTS));
+    /** With more waits than this, a call first tries its lock, so that a free one needs no connection of its own. */
+    this.manyWaits = bound(MANY_WAITS);
+    this.waits = 0;
+    /** When a node has last served a request that had to take its turn. */
+    this.servedAt = -Infinity;
+  }
+
+  /**
+   * Waits until a request that does not wait may be sent.
+   * @param {string} line requests of one line cannot take all turns
+   * @param {AbortSignal} signal
+   * @returns {Promise<((wasServed: boolean) => void) | null>} ends the turn; null if the signal has aborted
+   */
+  async takeTurn(line, signal) {
+    const tickets = [this.lines.enter(line)];
+    if (await tickets[0].admitted(signal)) {
+      tickets.push(this.shortRequests.enter());
+      await tickets[1].admitted(signal);
+    }
+    const endTurn = (/** @type {boolean} */ wasServed) => {
+      this.servedAt = wasServed ? now() : this.servedAt;
+      tickets.forEach((ticket) => ticket.leave());
+    };
+    if (signal.aborted) {
+      endTurn(false);
+      return null;
+    }
+    return endTurn;
+  }
+
+  /**
+   * Starts the timeout of a call. It is extended while the call has had no failure and the turns keep moving, because
+   * the call is then only behind others of its client.
+   * @param {() => void} callback
+   * @param {number} ms
+   * @param {import("./failure").FailureLog} log of the call
+   * @returns {() => void} cancels the timeout
+   */
+  setTimeout(callback, ms, log) {
+    const expire = () => {
+      if (log.latest.size === 0 && now() - this.servedAt < PROGRESS_MS) {
+        cancel = setPatientTimeout(expire, PROGRESS_MS);
+      } else {
+        callback();
+      }
+    };
+    let cancel = setPatientTimeout(expire, ms);
+    return () => cancel();
+  }
+}
+
+module.exports = { Crowd };
