@@ -38,6 +38,7 @@ addrs = os.environ["LOCKD_ADDR"].split(",")
 records, resolve = list(addrs), socket.getaddrinfo
 socket.getaddrinfo = lambda *args: [resolve(*addr.split(":"), 0, socket.SOCK_STREAM)[0] for addr in records]
 lockd._DNS_RETRY_INTERVAL = 0
+lockd._random.random = lambda: 0  # the shuffle keeps the resolver's order
 
 def await_renewal(lock):
     end = lock._grant._valid_until
@@ -209,15 +210,15 @@ func TestErrorHasEachNodesFailure(t *testing.T) {
 		return false
 	})
 	p := n.startWithAddrs(t, "me:secret@"+dead+",me:secret@"+broken, fmt.Sprintf(`
-# Time passes only with failures, so that both nodes are tried however slow the machine is.
-now, avoid = 0, lockd.Client._avoid
+# The time is over after the third failure, so that both nodes are tried however slow the machine is.
+lockd._NO_ANSWER_TIMEOUT, skipped, clock, avoid = 1000, 0, lockd._clock, lockd.Client._avoid
 def avoid_slowly(client, node):
-    global now
-    now += 2.5
+    global skipped
+    skipped += 400
     avoid(client, node)
-lockd._clock, lockd.Client._avoid, lockd.random.uniform = lambda: now, avoid_slowly, lambda a, b: 0
+lockd._clock, lockd.Client._avoid, lockd._MAX_TURN = lambda: clock() + skipped, avoid_slowly, float("inf")
 client = lockd.Client()
-for call in lambda: client.lock("a", wait=0), lambda: client.state("a"):
+for call in lambda: client.state("a"), lambda: client.lock("a", wait=0):
     try:
         call()
     except lockd.LockdError as e:
@@ -237,7 +238,7 @@ func TestClosedClusterFailsEarly(t *testing.T) {
 		return false
 	})
 	p := n.startWithAddrs(t, addr, `
-lockd._ALONE_INTERVAL = 50
+lockd._HEDGE_DELAY = 50
 try:
     lockd.Client().lock("a", wait=100)
 except lockd.LockdError as e:

@@ -93,7 +93,7 @@ async def main():
 func TestAsyncioRefusesOldModule(t *testing.T) {
 	t.Parallel()
 	p := startAsyncioNode(t).start(t, `
-del lockd._ClusterCheck
+del lockd._Wait
 lockd.__file__ = "lib/lockd.py"
 try:
     import lockd_asyncio

@@ -4,31 +4,6 @@ package python_test
 
 import "testing"
 
-func TestCancelledWait(t *testing.T) {
-	t.Parallel()
-	n := startNode(t)
-	p := n.start(t, reusePrelude+`
-holder, cancellation = client.lock("cancel/a"), lockd._Cancellation()
-def wait() -> None:
-    try:
-        lockd.Client(ttl=3600)._lock(["cancel/a"], None, False, None, None, None, cancellation)
-    except lockd._Cancelled as e:
-        say(e)
-thread = start(wait)
-input()
-cancellation.cancel()
-thread.join()
-holder.release()  # the waiter still has its place, and gets the lock
-cancellation.join()
-say(is_free(holder))
-wait()
-`)
-	waitForQueue(t, n, "cancel/a", 1)
-	p.proceed()
-	p.want("lock cancel/a: the wait was cancelled", "True", "lock cancel/a: the wait was cancelled")
-	p.wantEnd()
-}
-
 func TestClose(t *testing.T) {
 	t.Parallel()
 	startNode(t).runScripts(t, statePrelude, []script{
@@ -196,7 +171,9 @@ func TestReleaseReportsThatOneOfSeveralLocksWasTaken(t *testing.T) {
 client = lockd.Client(ttl=3600)
 say(attempt(client.lock("part/a", "part/b", "other/c").release))
 l = client.lock("part/a", "part/b", "other/c")
-client._call("/v1/namespaces/part/locks/b/force-release", {"reason": "test", "lock_delay": "0s"}, 60)
+import urllib.request
+url = "http://%s/v1/namespaces/part/locks/b/force-release" % os.environ["LOCKD_ADDR"]
+urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, b'{"reason": "test", "lock_delay": "0s"}')
 say(attempt(l.release), held("part/a"), held("other/c"))
 `)
 	p.want("None", "LockLost False False")

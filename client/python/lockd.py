@@ -26,9 +26,11 @@ after their TTL.
 import atexit
 import base64
 import codecs
+import collections
 import contextlib
 import functools
 import gc
+import heapq
 import http.client
 import inspect
 import io
@@ -37,19 +39,22 @@ import json
 import logging
 import math
 import numbers
+import opcode
 import operator
 import os
 import queue
 import random
 import re
+import selectors
 import socket
 import sys
 import threading
 import time
+import types
 import urllib.parse
 import uuid
 import weakref
-from typing import Any, Callable, Iterator, NamedTuple, Sequence
+from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, Sequence
 
 __all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.4.0.dev0"
@@ -59,8 +64,9 @@ _CONNECT_TIMEOUT = 2
 _CALL_TIMEOUT = 3  # how much longer than its wait a request may take
 _MAX_FOREIGN_STREAK = 5  # behind a load balancer, the next connection to an address may reach the right cluster
 _MAX_REQUEST_WAIT = 50  # many proxies end a request after a minute
-_REPEAT_INTERVAL = 24  # less than half of that, so that two requests wait at any time
-_ALONE_INTERVAL = 3  # the same while only one request waits, whose node may hang
+_MAX_OVERLAP = 2  # how long before the end of a request its successor is sent
+_END_TOLERANCE = 0.25  # how much later than its wait a call may end, so that it gets the answer to its last request
+_HEDGE_DELAY = 1  # how long a node may be silent before another one gets the request too: about one election
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
@@ -68,7 +74,9 @@ _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that h
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
 # Only the refusal at the end of a request confirms a superseding wait, so that must come before any proxy's timeout.
 _SHORT_REQUEST_WAIT = 10
-_SHORT_REPEAT_INTERVAL = 4
+_COPY_WAIT = 0.1  # see _Wait; if the copy arrives first, it keeps the place until the original does
+_WATCH_WAIT = 10  # a node that hangs can hide a change for this long
+_MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
 _MAX_TOKEN_GAP = 30  # how long after the expiry of a JWT the client waits for its successor
@@ -76,10 +84,28 @@ _MAX_CLOCK_LEAD = 5  # how far a node's clock may be ahead of the client's
 _DNS_MAX_AGE = 30  # after which a name is resolved again, even if its nodes work
 _DNS_RETRY_INTERVAL = 1  # the same after a failure
 _DNS_PATIENCE = 0.1  # how long a request waits for the resolver if it has an earlier result
+_TICK = 1  # how often a thread looks at the clock, and how long an idle one stays
+_MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused
+_IDLE_TIMEOUT = 45  # of a connection: less than that of nodes and of common proxies
+_OUTAGE_DELAY = 5  # how long a call fails before the client warns: longer than an election
+_OUTAGE_INTERVAL = 30  # the least time between two such warnings
+_BRIEF_TERM = 0.1  # see _Terms
+_BRIEF_TERM_PAUSE = 1
+
+# The bounds of one client: see _Engine.
+_MAX_WAITS_PER_LOCK = 32
+_MAX_SPARES = 8  # waits with a second request
+_MANY_WAITS = _MAX_WAITS_PER_LOCK + 8
+_MAX_SHORT_REQUESTS = 32
+_MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the group of one namespace has no leader
+_MAX_BRIEF_TERMS = 3
+_MAX_IDLE = 64  # connections, of all clients
+_MAX_RESPONSE_BYTES = 16 << 20
 
 # A proxy that decodes paths may change a name with one of these, even into the name of another lock.
 _UNSAFE_IN_PATH = re.compile(r"[/\\%?#;+\s]")
 _JWT = re.compile(r"e[wy][\w-]+\.([\w-]+)\.[\w-]+")  # the first part is a JSON object in base64
+_random = random.SystemRandom()  # all processes of a fleet may have given the module the same seed
 
 
 class LockdError(Exception):
@@ -97,7 +123,6 @@ class LockdError(Exception):
         self.holders = problem.get("holders", [])
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
-        self._node = None  # at which the request failed
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -135,7 +160,7 @@ class ClientClosed(LockdError):
 
 
 class _Cancelled(LockdError):
-    """Another thread has cancelled the wait."""
+    """The caller has left the wait."""
 
 
 class Client:
@@ -152,15 +177,25 @@ class Client:
                  or else those of the system, and shows LOCKD_CLIENT_CERT with its LOCKD_CLIENT_KEY.
     cluster_id   is the id from "lockd cluster status". Nodes of other clusters are then skipped. The
                  default is LOCKD_CLUSTER_ID. Without one, meeting two clusters logs a warning.
+    token, token_file, ca_file, cert_file and key_file
+                 replace LOCKD_TOKEN, LOCKD_TOKEN_FILE, LOCKD_CACERT, LOCKD_CLIENT_CERT and LOCKD_CLIENT_KEY.
+    shuffle      uses addrs in a random order, so that a fleet spreads over the nodes. The default is
+                 LOCKD_SHUFFLE_ADDRS.
+    local_queue  lets only 32 calls wait at the cluster for one lock. Further ones wait in the client,
+                 where other clients can overtake them. Without it, each needs a connection.
 
-    The access token in LOCKD_TOKEN, or in the file LOCKD_TOKEN_FILE, is sent with each request, but
-    without https only to this machine. The file may change at any time, and so may the certificates.
-    A malformed address or token raises LockdError.
+    The access token is sent with each request, but without https only to this machine. Its file may
+    change at any time, and so may the certificates. A malformed address or token raises LockdError.
 
     After a fork, the locks stay with the parent process. The child can use the client for others.
     """
 
-    def __init__(self, addrs=None, owner=None, ttl=30, ssl_context=None, cluster_id: "str | None" = None):
+    def __init__(
+        self, addrs=None, owner=None, ttl=30, ssl_context=None, cluster_id: "str | None" = None, *,
+        token: "str | None" = None, token_file: "str | os.PathLike | None" = None,
+        ca_file: "str | os.PathLike | None" = None, cert_file: "str | os.PathLike | None" = None,
+        key_file: "str | os.PathLike | None" = None, shuffle: "bool | None" = None, local_queue: bool = True,
+    ):
         _check_seconds("ttl", ttl)
         source = "LOCKD_ADDR" if addrs is None else "addrs"
         if addrs is None:
@@ -170,9 +205,16 @@ class Client:
         self._owner = "%s on %s" % (program, socket.gethostname()) if owner is None else owner
         self._ttl = ttl
         self._cluster = _ClusterCheck(cluster_id)
-        self._tls = _TLSFiles(ssl_context)
-        self._token_file = _path_from_environment("LOCKD_TOKEN_FILE")
-        self._token = "" if self._token_file else _token_from_environment()
+        self._tls = _TLSFiles(ssl_context, ca_file, cert_file, key_file)
+        self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
+        if token is None:
+            self._token = "" if self._token_file else _token_from_environment()
+        elif token_file is None:
+            self._token_file, self._token = "", _parse_token(token, "the argument token")
+        else:
+            raise ValueError("token and token_file exclude each other")
+        self._shuffles = _is_switched_on("LOCKD_SHUFFLE_ADDRS") if shuffle is None else shuffle
+        self._has_local_queue = local_queue
         self._is_closed = False
         self._reset()
         _clients.add(self)
@@ -198,40 +240,53 @@ class Client:
             grant._end_reason, grant._valid_until = "it belongs to the parent process", 0
         self._reset()
 
-    def _follow_monkey_patch(self) -> None:
-        """Replace the condition and its threads after gevent patches threading: a native mutex admits all greenlets."""
+    def _current_engine(self) -> "_Engine":
+        """Return the engine. It changes when gevent patches threading, because a native mutex admits all greenlets."""
         if self._changed.get_ident is not threading.get_ident:
             with _process_mutex():
                 if self._condition.get_ident is not threading.get_ident:
-                    self._keepers, self._condition = set(), _Condition()
-            with self._changed:
+                    self._condition = _Condition()
+        with self._changed:
+            if not self._engine or self._engine.runtime is not _current_runtime():
+                self._engine = _Engine(self)
                 if self._held or self._untold:
-                    self._start_keepers()
+                    for keeper in self._engine.shortener, self._engine.renewer, self._engine.alarm:
+                        keeper.step_by(0)
+            return self._engine
 
     def _reset(self):
         self._condition = _Condition()
+        self._engine = None  # until the first call
         self._held = set()
-        self._turns = {}  # by Lock: the thread that is in its block, and then those that wait to enter
-        self._untold = []  # lost locks whose on_lost was not called yet
-        self._keepers = set()  # the lanes whose threads are running, and None for the alarm
-        self._healthy_lane, self._failing_lane = _Lane(), _Lane()
-        self._waits = {}  # by _Cancellation: the thread that is acquiring
-        self._cleanups = weakref.WeakSet()  # threads that release late grants
+        self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
+        self._untold = collections.deque()  # lost locks whose on_lost was not called yet
+        self._waits = set()  # the _CallerJobs that are running
+        self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
+        self._is_exit_delayed = False  # a thread keeps the process alive for those
         self._lookups = {}  # by _Address: the latest _Lookup of its name
+        self._nodes = self._spread(self._nodes)  # after a fork too, or all workers would use the parent's node
         self._pid = os.getpid()
+
+    def _spread(self, nodes: "list[_Node]") -> "list[_Node]":
+        """Shuffle the nodes of each DNS name, and with shuffle the addresses. A name's first IP version stays first."""
+        addresses = list(dict.fromkeys(node.address for node in nodes))
+        families = list(dict.fromkeys(node.family for node in nodes))
+        if self._shuffles:
+            _random.shuffle(addresses)
+        return sorted(nodes, key=lambda n: (addresses.index(n.address), families.index(n.family), _random.random()))
 
     def _read_token(self):
         """Return the access token. While its file is being replaced, the last one counts."""
         if self._token_file:
             try:
                 with open(self._token_file, "rb") as f:
-                    self._token = _parse_token(_decode(f.read()), "the file LOCKD_TOKEN_FILE") or self._token
+                    self._token = _parse_token(_decode(f.read()), "the file " + self._token_source) or self._token
             except OSError:
                 pass
             if not self._token:
                 # A value that names no file may be the token itself.
                 where = self._token_file if os.path.exists(self._token_file) else "no such file"
-                raise LockdError("the file LOCKD_TOKEN_FILE has no access token: " + where, status=401)
+                raise LockdError("the file %s has no access token: %s" % (self._token_source, where), status=401)
         return self._token
 
     def _is_stale(self, token: str) -> bool:
@@ -246,6 +301,8 @@ class Client:
     def lock(
         self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
+        ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
+        hold: float = 0,
     ):
         """Take a lock, or several at once, and return a Lock for a with statement.
 
@@ -264,15 +321,25 @@ class Client:
                  implies slots, and a limit of its length. All clients name the same list.
         supersede cancels the waiting requests for the lock that also have it, and takes the place
                  of the first. They raise Superseded. It needs a single name.
+        ttl and owner replace those of the client. metadata is shown to others with the lock.
+        hold     is how many seconds after the grant others get the lock at the earliest, even if it is
+                 released or the process crashes. With wait=0, a job that every replica starts at
+                 about the same time runs once.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
-        return self._lock(names, wait, shared, limit, permits, on_lost, _Cancellation(), slots, pool, supersede)
+        want = _Want(
+            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+        )
+        return Lock(self, want, on_lost, _is_with_next(sys._getframe().f_back))
 
     def mutex(
         self, *names: str, reentrant: bool = False, wait: "float | None" = None, shared: bool = False,
         limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
+        ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
+        hold: float = 0,
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
@@ -280,54 +347,59 @@ class Client:
         """
         if not names:
             raise ValueError("a mutex needs the name of a lock")
-        if wait is not None:
-            _check_seconds("wait", wait)
-        description = ", ".join("/".join(_parse_name(name)) for name in names)
-        terms = {"wait": wait, "shared": shared, "limit": limit, "permits": permits, "on_lost": on_lost}
-        terms.update(_slot_terms(shared, limit, slots, pool), supersede=supersede)
-        return Mutex(self, description, functools.partial(self.lock, *names, **terms), reentrant)
+        want = _Want(
+            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+        )
+        return Mutex(self, want.description, functools.partial(Lock, self, want, on_lost, True), reentrant)
 
     def state(self, name: str) -> "dict[str, Any]":
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
 
         It may be outdated when the call returns. LockdError is raised if no node responds for 10 seconds.
         """
-        self._check_open()
-        namespace, lock = _parse_name(name)
-        paths = [_lock_path(namespace, lock)]
-        if _UNSAFE_IN_PATH.search(lock):
-            # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
-            paths.insert(0, _lock_path(namespace, "-") + "?lock=" + urllib.parse.quote(lock, safe=""))
-        for path in paths:
-            try:
-                state = self._call(path, None, _NO_ANSWER_TIMEOUT, stops_at_close=True)
-            except LockdError as e:
-                if path == paths[-1] or e._status not in (400, 403):
-                    e.args = ("state of %s/%s: %s" % (namespace, lock, e),)
-                    raise
-            else:
-                if (state.get("namespace"), state.get("lock")) == (namespace, lock):
-                    return state
-        raise LockdError("state of %s/%s: the response names another lock; check the proxy" % (namespace, lock))
+        return self._read(name, None)
+
+    def watch(self, name: str) -> "Iterator[dict[str, Any]]":
+        """Yield the state of a lock, and again after each change. Quick changes may be yielded as one.
+
+        It keeps trying while no node responds, and raises ClientClosed after close.
+        """
+        index = -1
+        while True:
+            state = self._read(name, index)
+            if state["index"] != index:  # without a change, the node responds at the end of the wait
+                index = state["index"]
+                yield state
+
+    def _read(self, name: str, index: "int | None") -> "dict[str, Any]":
+        outcomes = queue.SimpleQueue()
+        with self._running(_Read(self, name, index, outcomes.put)):
+            return self._await(outcomes)
 
     def lead(
-        self, name: str, fn: "Callable[[Lock], object]", *, on_lost: "Callable[[Lock], object] | None" = None
+        self, name: str, fn: "Callable[[Lock], object]", *, on_lost: "Callable[[Lock], object] | None" = None,
+        ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
     ) -> None:
         """Call fn with the Lock whenever this client is the leader, that is, while it holds the lock name.
 
         fn must return soon after the lock is lost: see Lock.wait_lost. When it returns, the next candidate
         leads, and this one joins the queue again. An exception from fn ends the call, unless the lock was
-        lost. lead returns when the client is closed.
+        lost. lead returns when the client is closed. If fn keeps returning immediately, lead logs a warning,
+        and pauses for a second between terms. Followers see metadata, such as the leader's address, with watch.
         """
         _refuse_lazy_function(fn)
         self._check_open()
+        want, terms = _Want(self, [name], ttl=ttl, owner=owner, metadata=metadata), _Terms(name)
         while True:
             try:
-                lock = self.lock(name, on_lost=on_lost)
+                with self._changed:
+                    self._changed.wait_for(lambda: self._is_closed, terms.pause)
+                lock = Lock(self, want, on_lost, True)
             except ClientClosed:
                 return
             try:
-                with lock:
+                with lock, terms.timing():
                     _refuse_lazy_result(fn, fn(lock))
             except Exception as e:
                 if not lock._grant._was_lost:
@@ -346,13 +418,13 @@ class Client:
         thread = threading.current_thread()
         with self._changed:
             self._is_closed = True
-            for cancellation in list(self._waits):
-                cancellation.cancel()
+            for job in list(self._waits):
+                job.close()
             grants = list(self._held)
             for grant in grants:
                 grant._lose("the client was closed")
-            idle = [grant for grant in grants if not grant._block_thread]
-            busy = [grant for grant in grants if grant._block_thread not in (None, thread)]
+            idle = [grant for grant in grants if not grant._block_thread or not grant._is_in_use()]
+            busy = [grant for grant in grants if grant._block_thread not in (None, thread) and grant._is_in_use()]
             self._changed.notify_all()
             for grant in idle:
                 self._changed.wait_for(lambda: not grant._is_being_told, grant._valid_until - _clock())
@@ -360,164 +432,94 @@ class Client:
         with self._changed:
             for grant in busy:
                 self._changed.wait_for(lambda: not self._is_in_block(grant), grant._valid_until - _clock())
-            # A signal handler runs on top of its thread's wait, which cannot end before close returns.
-            self._changed.wait_for(lambda: set(self._waits.values()) <= {thread})
-            cleanups = list(self._cleanups)
-        for cleanup in cleanups:
-            cleanup.join()
+            self._changed.wait_for(lambda: not self._waits and not self._cleanups)
+            engine = self._engine
+        if engine:
+            with contextlib.suppress(RuntimeError):  # without a thread, they stay open until others need the room
+                engine.loop.submit(functools.partial(engine.runtime.connections.close_idle, self, True))
 
     def _is_in_block(self, grant: "_Grant") -> bool:
-        return any(lock._grant is grant and threads[0] is grant._block_thread for lock, threads in self._turns.items())
+        thread = grant._block_thread
+        return any(lock._grant is grant and turns[0].thread is thread for lock, turns in self._turns.items())
 
     def _release_all(self, grants: "list[_Grant]", timeout: float) -> None:
         """Release grants that are no longer renewed. If the cluster does not respond, their leases expire."""
+        outcomes, unconfirmed = queue.SimpleQueue(), []
         for grant in grants:
-            time_left = grant._valid_until - _clock()
-            if time_left <= 0:
-                continue
-            try:
-                self._release(grant._path, grant._lease, min(time_left, timeout))
-            except LockLost:
-                pass  # it is gone already
-            except LockdError as e:
-                logging.getLogger("lockd").warning("release %s: no node has confirmed it: %s", grant._description, e)
-                if e._is_retryable:
-                    return  # each further lock would take as long
-            grant._valid_until = 0
+            grant._send_release(timeout, lambda error, grant=grant: outcomes.put((grant, error)))
+        for _ in grants:
+            grant, error = self._await(outcomes)
+            if error and not isinstance(error, LockLost):  # which is gone already
+                unconfirmed.append((grant._description, error))
+            else:
+                grant._valid_until = 0
+        if unconfirmed:
+            (description, error), more = unconfirmed[0], len(unconfirmed) - 1
+            description += " and %d more" % more if more else ""
+            logging.getLogger("lockd").warning("release %s: no node has confirmed it: %s", description, error)
 
     def _check_open(self) -> None:
         if self._is_closed:
             raise ClientClosed("the client is closed")
 
     @contextlib.contextmanager
-    def _waiting(self, cancellation: "_Cancellation") -> "Iterator[None]":
-        """Let close cancel the acquisition in the block, and wait for it."""
-        self._follow_monkey_patch()
+    def _running(self, job: "_CallerJob") -> "Iterator[None]":
+        """Start a job, and undo it if the block raises. That may be a KeyboardInterrupt, at any point."""
+        if _is_io_thread():
+            raise RuntimeError("lockd cannot be called from its own threads, such as by a logging handler")
         try:
-            with self._changed:
-                self._waits[cancellation] = threading.current_thread()
-                self._check_open()
+            job.submit()
             yield
-        finally:
-            with self._changed:
-                self._waits.pop(cancellation, None)
+        except BaseException:
+            # The process may exit next, so the cleanup must have begun.
+            settled = queue.SimpleQueue()
+            job.interrupt(lambda: settled.put(None))
+            with contextlib.suppress(queue.Empty):
+                settled.get(timeout=_TICK)
+            raise
+
+    def _await(self, outcomes: queue.SimpleQueue) -> Any:
+        """Return the next outcome of a job, or raise it. Unlike a Queue, a SimpleQueue is safe in a signal handler."""
+        while self._changed._is_owned() and outcomes.empty():
+            self._changed.wait(0.01)  # a signal handler has interrupted this thread, and the job needs the mutex
+        while True:
+            try:
+                outcome = outcomes.get(timeout=_TICK)  # Windows delivers Ctrl-C only between waits
+            except queue.Empty:
+                continue
+            if isinstance(outcome, Exception):
+                raise outcome
+            return outcome
+
+    def _keep(self, grant: "_Grant") -> None:
+        """Renew a grant until its end. Raise RuntimeError if the threads for that cannot start."""
+        _warn_of_uwsgi_without_threads()
+        with self._changed:
+            self._check_open()
+            self._engine.renewer.step_by(min(grant._renew_at, grant._valid_until))
+            self._engine.shortener.step_by(grant._shorten_at)
+            self._held.add(grant)
+
+    def _begin_cleanup(self, job: "_Job") -> None:
+        """Have close and the exit of the process wait for a job, until _end_cleanup."""
+        with self._changed:
+            self._cleanups.add(job)
+            if not self._is_exit_delayed:
+                with contextlib.suppress(RuntimeError):  # the job runs in any case, while the process does
+                    _Thread(target=self._delay_exit, args=(self._changed,), daemon=False).start()
+                    self._is_exit_delayed = True
+
+    def _end_cleanup(self, job: "_Job") -> None:
+        with self._changed:
+            if job in self._cleanups:
+                self._cleanups.remove(job)
                 self._changed.notify_all()
 
-    def _lock(
-        self, names, wait, shared, limit, permits, on_lost, cancellation,
-        slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
-    ):
-        """Like lock, but raise _Cancelled if another thread cancels the wait before the grant arrives."""
-        names = [_parse_name(name) for name in names]
-        if wait is not None:
-            _check_seconds("wait", wait)
-        mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
-        terms = {"mode": mode, "limit": limit, "permits": permits, **_slot_terms(shared, limit, slots, pool)}
-        body = {"ttl": _format_duration(self._ttl), "owner": self._owner}
-        if supersede:
-            if len(names) != 1:
-                raise ValueError("supersede needs a single lock")
-            body["supersede"] = True
-        if len(names) == 1 and not _UNSAFE_IN_PATH.search(names[0][1]):
-            path = _lock_path(*names[0]) + "/"
-            body.update(terms)
-        elif supersede:  # which multi-locks refuse
-            path = _lock_path(names[0][0], "-") + "/?lock=" + urllib.parse.quote(names[0][1], safe="")
-            body.update(terms)
-        else:
-            path = "/v1/multilock/"
-            body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in names]
-        description = ", ".join("/".join(name) for name in names)
-        return Lock(self, description, path, body, wait, on_lost, cancellation)
-
-    def _keep(self, lock):
-        """Renew a lock until its end."""
-        with self._changed:
-            self._start_keepers()  # first, because it can fail
-            self._held.add(lock)
-            if self._is_closed:  # checked last, because a signal handler can call close between any two lines
-                self._held.discard(lock)
-                self._check_open()
-            self._changed.notify_all()
-
-    def _start_keepers(self) -> None:
-        """Return when the alarm and the renewers run, or raise RuntimeError. The caller has _changed.
-
-        They stay for as long as any lock is held, so that keeping a lock never depends on a new thread.
-        """
-        _warn_of_uwsgi_without_threads()
-        for lane in (None, self._healthy_lane, self._failing_lane):
-            if lane not in self._keepers:
-                _Thread(target=self._run_keeper, args=(lane, self._changed, self._keepers), daemon=True).start()
-                self._keepers.add(lane)
-
-    def _run_keeper(self, lane: "_Lane | None", changed: "_Condition", keepers: set) -> None:
-        """Renew the locks of a lane, or without one report losses, until no lock is left."""
-        while True:
-            with changed:
-                # A greenlet survives a fork, but the child has keepers of its own.
-                if changed is not self._changed or not (self._held or self._untold):
-                    keepers.discard(lane)
-                    if lane:
-                        lane.node = None
-                    return
-                now = _clock()
-                due_at, work = self._next_renewal(lane) if lane else self._next_alarm(now)
-                if due_at > now:
-                    changed.wait(min(due_at - now, 1))  # timers stand still while the machine sleeps, and leases do not
-                    continue
-            try:
-                work()
-            except (Exception, SystemExit):  # the other locks still need this thread
-                logging.getLogger("lockd").exception("a renewal has failed" if lane else "on_lost has failed")
-                if lane:
-                    lane.retry_at = _clock() + self._ttl / 30
-
-    def _next_renewal(self, lane: "_Lane") -> "tuple[float, Callable[[], None] | None]":
-        """Return when a lane's next renewal is due, and the function that makes it."""
-        grants = sorted((grant for grant in self._held if grant._lane is lane), key=lambda grant: grant._renew_at)
-        if not grants:
-            return math.inf, None
-        return max(grants[0]._renew_at, lane.retry_at), lambda: self._renew(lane, grants[:_MAX_KEEPALIVE_LEASES])
-
-    def _next_alarm(self, now: float) -> "tuple[float, Callable[[], None] | None]":
-        """Report the losses up to now. Return the next expiry, or now and an on_lost that could get no thread."""
-        for grant in list(self._held):
-            grant._lose_if_expired(now)
-        while self._untold:
-            grant = self._untold.pop(0)
-            if not _start_thread(grant._on_lost, grant):
-                return now, functools.partial(grant._on_lost, grant)
-        return min((grant._valid_until for grant in self._held), default=math.inf), None
-
-    def _renew(self, lane, batch):
-        """Renew the leases of some locks of a lane with one request."""
-        body = {"leases": [lock._lease for lock in batch]}
-        request = _Request(self, "/v1/leases/keepalive", body, min(_CALL_TIMEOUT, self._ttl / 6), node=lane.node)
-        error, results = None, []
-        try:
-            results = request.send().get("results", [])
-        except LockdError as e:
-            error = e
-        if not error and len(results) != len(batch):
-            error, results = LockdError("the answer to the keepalive names other leases"), []
-        with self._changed:
-            now, nodes = _clock(), self._nodes
-            position = nodes.index(request.node) if request.node in nodes else -1  # DNS may have dropped it
-            next_node = nodes[(position + 1) % len(nodes)]
-            for lock in batch:
-                lock._renewal_error = error
-            for lock, result in zip(batch, results):
-                lock._renewal_error = lock._apply_renewal(now, request.sent_at, result)
-                lock._lane = self._failing_lane if lock._renewal_error else self._healthy_lane
-            failed = [lock for lock in batch if lock._renewal_error]
-            lane.node = next_node if len(failed) == len(batch) else request.node
-            if failed:
-                retrying = lane if error else self._failing_lane
-                retrying.node, retrying.retry_at = next_node, now + self._ttl / 30
-            if len(failed) == len(batch) and lane is self._healthy_lane:
-                self._avoid(request.node)  # it may be cut off from the cluster
-            self._changed.notify_all()
+    def _delay_exit(self, changed: "_Condition") -> None:
+        with changed:
+            while self._cleanups and changed is self._changed:  # a greenlet survives a fork
+                changed.wait(_TICK)
+            self._is_exit_delayed = False
 
     def _avoid(self, node):
         """Ask another node next."""
@@ -527,9 +529,8 @@ class Client:
             if node.address in self._lookups:
                 self._lookups[node.address].has_failed_node = True
 
-    def _locate(self, node: "_Node", timeout: float) -> "list[_Node]":
-        """Return the nodes of a node's DNS name, in the order in which to connect. Raise OSError if it has none."""
-        address = node.address
+    def _look_up(self, address: "_Address") -> "tuple[_Lookup, bool]":
+        """Return a recent or running lookup of a DNS name, and whether an earlier one has found its nodes."""
         with self._changed:
             lookup = self._lookups.get(address)
             if not lookup or lookup.is_outdated():
@@ -543,12 +544,7 @@ class Client:
                 lookup.finish("no thread could be started")
             else:
                 self._resolve(lookup)
-        # Only the requests right after the start of a lookup wait for a slow resolver.
-        lookup.done.wait(max(lookup.started_at + _DNS_PATIENCE - _clock(), 0) if is_known else timeout)
-        nodes = [n for n in self._nodes if n.address == address and n.sockaddr]
-        if not nodes:
-            raise OSError("resolve %s: %s" % (address.host, lookup.error))
-        return sorted(nodes, key=lambda n: n != node)
+        return lookup, is_known
 
     def _resolve(self, lookup: "_Lookup") -> None:
         """Replace the nodes of a DNS name. After a failure, the last result stays."""
@@ -558,7 +554,7 @@ class Client:
         except (OSError, UnicodeError) as e:
             lookup.finish(str(e))
             return
-        found = [_Node(address, record[0], record[4]) for record in records]
+        found = self._spread([_Node(address, record[0], record[4]) for record in records])
         with self._changed:
             # Nodes that remain keep their order, so that the client stays with the one that works.
             nodes = []
@@ -567,35 +563,81 @@ class Client:
             self._nodes = list(dict.fromkeys(nodes + found))
         lookup.finish("" if found else "the name has no address")
 
-    def _release(self, path, lease, timeout):
-        """Release all locks of a lease, and repeat that until a node has answered."""
-        key = uuid.uuid4().hex  # with it, a repeated request succeeds if the first one did
-        return self._call(_action_path(path, "release"), {"lease": lease}, timeout, key)
-
-    def _call(
-        self, path: str, body: "dict | None", timeout: float, key: str = "", stops_at_close: bool = False
-    ) -> dict:
-        """Send a request, which is a GET if it has no body, and retry until a node responds."""
-        end = _clock() + timeout
-        failures = {}
-        while True:
-            if stops_at_close:
-                self._check_open()
-            try:
-                return _Request(self, path, body, _CALL_TIMEOUT, key).send()
-            except LockdError as e:
-                failures[e._node] = e
-                if not e._is_retryable:
-                    raise
-                if _clock() >= end or self._are_all_foreign(failures):
-                    raise _with_failures(e, failures)
-                time.sleep(0.1)
-
     def _are_all_foreign(self, failures: "dict[_Node, LockdError]") -> bool:
         """Report whether no address leads to the expected cluster, so that retries are useless."""
         if self._cluster.foreign_streak < _MAX_FOREIGN_STREAK:
             return False
         return set(self._nodes) <= {node for error in failures.values() for node in error._foreign_nodes}
+
+
+def _always() -> bool:
+    return True
+
+
+class _WatchedExit:
+    """An __exit__ method that lets __enter__ find out when its with statement is over.
+
+    An exception from a signal handler can end the statement before the first line of __exit__ has run, and no finally
+    clause can prevent that. But the statement drops its reference to __exit__ in any case. So each lookup gets an
+    object of its own, and a lock whose such objects are gone is not renewed.
+    """
+
+    last_lookup = threading.local()
+
+    def __init__(self, function: Callable) -> None:
+        self.function = function
+
+    def __get__(self, instance: object, owner: object = None) -> Callable:
+        if instance is None:
+            return self.function
+        method = functools.partial(self.function, instance)
+        self.last_lookup.record = (self.place_of(instance, sys._getframe().f_back), weakref.ref(method))
+        return method
+
+    @classmethod
+    def of_statement(cls, instance: object, frame: Any) -> "Callable[[], object]":
+        """Return a function that reports whether the with statement in frame, which is calling __enter__, still runs.
+
+        For any other caller of __enter__, it always reports that.
+        """
+        place, reference = vars(cls.last_lookup).pop("record", (None, None))
+        return reference if place == cls.place_of(instance, frame) and reference() else _always
+
+    @staticmethod
+    def place_of(instance: object, frame: Any) -> tuple:
+        return id(instance), id(frame), frame and frame.f_lineno
+
+
+class _Turn(NamedTuple):
+    """A thread that is in the block of a Lock, or waits to enter it."""
+
+    thread: threading.Thread
+    is_running: "Callable[[], object]"  # see _WatchedExit
+
+
+class _Terms:
+    """Slows down lead if its function keeps returning immediately, as one does that only starts the leader's work."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.brief_terms = 0  # in a row
+
+    @property
+    def pause(self) -> float:
+        """How long to wait before the next term."""
+        return _BRIEF_TERM_PAUSE if self.brief_terms >= _MAX_BRIEF_TERMS else 0
+
+    @contextlib.contextmanager
+    def timing(self) -> "Iterator[None]":
+        began, earlier, self.brief_terms = _clock(), self.brief_terms, 0
+        yield
+        if _clock() - began < _BRIEF_TERM:
+            self.brief_terms = earlier + 1
+        if self.brief_terms == _MAX_BRIEF_TERMS:
+            logging.getLogger("lockd").warning(
+                "lead %s: the function keeps returning immediately, which ends the leadership; "
+                "it should run until the lock is lost", self.name,
+            )
 
 
 class Lock:
@@ -613,32 +655,31 @@ class Lock:
     are the first ones. Unless the call asked for them, the lists are empty and the others are None.
     """
 
-    def __init__(
-        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object,
-        cancellation: "_Cancellation | None" = None,
-    ) -> None:
+    def __init__(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
         self._client = client
-        self._description = description
-        self._path = path
-        self._body = body
-        self._wait = wait
+        self._description = want.description
+        self._want = want
         self._on_lost = on_lost
         # Its attribute grant is the one that a thread has last used, in a block or in on_lost.
         self._local = threading.local()
-        self._acquire(wait, cancellation)
+        # If a signal's exception comes before the block, this object is dropped. A bare lock is meant to outlive it.
+        self._acquire(want.wait, weakref.ref(self) if is_for_block else _always)
 
     def __enter__(self) -> "Lock":
-        end = math.inf if self._wait is None else _clock() + self._wait
+        return self._enter(_WatchedExit.of_statement(self, sys._getframe().f_back))
+
+    def _enter(self, is_running: "Callable[[], object]") -> "Lock":
+        end = _clock() + self._want.wait
         thread = threading.current_thread()
         with self._client._changed:
-            if thread in self._client._turns.get(self, ()):
+            if any(turn.thread is thread and turn.is_running() for turn in self._client._turns.get(self, ())):
                 raise RuntimeError("lock %s: this thread is already in a with block of this Lock" % self._description)
         try:
-            self._wait_for_turn(thread, end)
+            self._wait_for_turn(_Turn(thread, is_running), end)
             if self._grant._block_thread or self._grant._is_released:
-                self._acquire(None if self._wait is None else max(end - _clock(), 0))
+                self._acquire(max(end - _clock(), 0), is_running)
             grant = self._local.grant = self._grant
-            grant._block_thread = thread
+            grant._users, grant._block_thread = [is_running], thread
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
@@ -647,6 +688,7 @@ class Lock:
             raise
         return self
 
+    @_WatchedExit
     def __exit__(self, exc_type, exc_value, traceback):
         grant = self._grant
         try:
@@ -686,60 +728,46 @@ class Lock:
                 self._client._changed.wait(min(end - _clock(), 1))  # Windows delivers Ctrl-C only between waits
             return grant.lost
 
-    def _acquire(self, wait: "float | None", cancellation: "_Cancellation | None" = None) -> None:
-        """Take the lock, and renew it from now on."""
-        cancellation = cancellation or _Cancellation()
-        with self._client._waiting(cancellation):
-            acquisition = _Acquisition(self._client, self._description, self._path, self._body, wait, cancellation)
-            self._hold(*acquisition.run())
-
-    def _hold(self, sent_at: float, answer: dict) -> None:
-        on_lost = self._report_loss if self._on_lost else None
-        grant = _Grant(self._client, self._description, self._path, sent_at, answer, on_lost)
-        # In this order, a thread that passes check() cannot read the token of an earlier grant.
-        self.tokens, self.token = grant.tokens, grant.tokens[0]
-        self.slots, self.slot = grant.slots, next(iter(grant.slots), None)
-        self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
-        self._grant = grant
-        try:
-            self._client._keep(grant)
-        except RuntimeError:  # the system allows no more threads
-            grant.release()
-            raise
-        except ClientClosed:
-            grant._end_reason, grant._is_released = "the client was closed", True
-            self._client._release_all([grant], _RELEASE_TIMEOUT)
-            raise
+    def _acquire(self, wait: float, user: "Callable[[], object]") -> None:
+        """Take the lock, and renew it from now on, while user returns something true."""
+        outcomes = queue.SimpleQueue()
+        with self._client._running(_Wait(self._client, self._want, wait, user, outcomes.put)):
+            grant = self._client._await(outcomes)
+            # In this order, a thread that passes check() cannot read the token of an earlier grant.
+            self.tokens, self.token = grant.tokens, grant.tokens[0]
+            self.slots, self.slot = grant.slots, next(iter(grant.slots), None)
+            self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
+            self._grant = grant
+            if self._on_lost:
+                grant.notify_of_loss(self._report_loss)
 
     def _report_loss(self, grant: "_Grant") -> None:
         self._local.grant = grant  # a release() in on_lost must not hit a later grant
-        try:
-            self._on_lost(self)
-        finally:
-            with self._client._changed:
-                grant._is_being_told = False
-                self._client._changed.notify_all()
+        self._on_lost(self)
 
-    def _wait_for_turn(self, thread: threading.Thread, end: float) -> None:
+    def _wait_for_turn(self, turn: _Turn, end: float) -> None:
         """Wait until the threads that came earlier have left the block. Raise LockHeld at the time end."""
         with self._client._changed:
-            threads = self._client._turns.setdefault(self, [])
-            threads.append(thread)
-            while threads[0] is not thread:
+            turns = self._client._turns.setdefault(self, [])
+            turns.append(turn)
+            while turns[0] is not turn:
+                if not turns[0].is_running():
+                    del turns[0]
+                    continue
                 self._client._check_open()
                 time_left = end - _clock()
                 if time_left <= 0:
                     text = "lock %s: another thread is using this Lock" % self._description
-                    holder = {"owner": self._client._owner, "token": self.token}
+                    holder = {"owner": self._want.owner, "token": self.token}
                     raise LockHeld(text, {"code": "lock_held", "holders": [holder]}, 409)
-                self._client._changed.wait(min(time_left, threading.TIMEOUT_MAX))
+                self._client._changed.wait(min(time_left, _TICK))
 
     def _end_turn(self, thread: threading.Thread) -> None:
         with self._client._changed:
-            threads = self._client._turns.get(self, [])
-            if thread in threads:  # a fork empties the list
-                threads.remove(thread)
-                if not threads:
+            turns = self._client._turns.get(self, [])
+            if turns:  # a fork empties the list
+                turns[:] = [turn for turn in turns if turn.thread is not thread]
+                if not turns:
                     del self._client._turns[self]
                 self._client._changed.notify_all()
 
@@ -771,6 +799,9 @@ class Mutex:
         return entry.lock
 
     def __enter__(self) -> Lock:
+        is_running = _WatchedExit.of_statement(self, sys._getframe().f_back)
+        with self._client._changed:
+            self._entries = [entry for entry in self._entries if entry.is_running()]
         outer, task = self._own_entry(), _current_task()
         is_nested = outer is not None and outer.pid == os.getpid()  # a forked child holds nothing
         if is_nested:
@@ -781,13 +812,17 @@ class Mutex:
                 raise RuntimeError("lock %s: this thread holds the Mutex, which is not reentrant" % self._description)
             lock = outer.lock
             lock.check()
+            with self._client._changed:
+                others = [user for user in lock._grant._users if user() and user is not is_running]
+                lock._grant._users = others + [is_running]
         else:
-            lock = self._acquire().__enter__()
-        entry = _Entry(lock, _block_owner(sys._getframe()), threading.current_thread(), task)
+            lock = self._acquire()._enter(is_running)
+        entry = _Entry(lock, _block_owner(sys._getframe()), threading.current_thread(), task, is_running)
         with self._client._changed:
             self._entries.append(entry)
         return lock
 
+    @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
         owner = _block_owner(sys._getframe())
         with self._client._changed:
@@ -816,7 +851,7 @@ class Mutex:
             if len(locks) > 1:
                 if own:
                     own.thread = None  # its next block acquires a Lock, which is safe whichever block has ended
-                self._entries.append(_Entry(None, None, None, None))
+                self._entries.append(_Entry(None, None, None, None, _always))
                 return locks - {None}
             entry = own or entries[-1]
         self._entries.remove(entry)
@@ -854,7 +889,11 @@ class Mutex:
 class _Entry:
     """A block of a Mutex that may be open. Without a lock, it is the exit of an unknown one of the earlier blocks."""
 
-    def __init__(self, lock: "Lock | None", owner: object, thread: "threading.Thread | None", task: object) -> None:
+    def __init__(
+        self, lock: "Lock | None", owner: object, thread: "threading.Thread | None", task: object,
+        is_running: "Callable[[], object]",
+    ) -> None:
+        self.is_running = is_running  # see _WatchedExit
         self.lock = lock
         self.owner = owner  # see _block_owner
         self.pid = os.getpid()
@@ -952,13 +991,21 @@ class _ClusterCheck:
 
 
 class _TLSFiles:
-    """The caller's SSL context, or else one that follows the files which the environment names."""
+    """The caller's SSL context, or else one that follows the files which the arguments or the environment name."""
 
-    def __init__(self, context: object) -> None:
-        names = ("LOCKD_CACERT", "LOCKD_CLIENT_CERT", "LOCKD_CLIENT_KEY")
-        self.paths = [] if context else [_path_from_environment(name) for name in names]
+    def __init__(self, context: object, ca_file: object, cert_file: object, key_file: object) -> None:
+        if context and (ca_file or cert_file or key_file):
+            raise ValueError("ssl_context excludes ca_file, cert_file and key_file")
+        settings = [] if context else [
+            _path_setting(ca_file, "ca_file", "LOCKD_CACERT"),
+            _path_setting(cert_file, "cert_file", "LOCKD_CLIENT_CERT"),
+            _path_setting(key_file, "key_file", "LOCKD_CLIENT_KEY"),
+        ]
+        self.paths, self.sources = [path for path, _ in settings], [source for _, source in settings]
         versions = self.read_versions()
-        self.loaded = (versions, context or _create_ssl_context(*self.paths))  # one value, for other threads
+        # One value, for other threads.
+        self.loaded = (versions, context or _create_ssl_context(*self.paths, self.sources))
+        self.default = None  # for the system's CAs, which take long to load
 
     def read_versions(self) -> list:
         versions = []
@@ -976,11 +1023,1078 @@ class _TLSFiles:
         versions = self.read_versions()
         if versions != loaded_versions:
             try:
-                context = _create_ssl_context(*self.paths)
+                context = _create_ssl_context(*self.paths, self.sources)
             except OSError as e:
                 logging.getLogger("lockd").warning("the earlier certificates stay in use: %s", e)
             self.loaded = (versions, context)
+        if not context:
+            import ssl  # which some builds of Python do not have
+
+            context = self.default = self.default or ssl._create_default_https_context()  # see PEP 476
         return context
+
+    def forget_default(self) -> None:
+        """Load the system's CAs again, which may have changed."""
+        self.default = None
+
+
+# All requests run on a few threads per process, whatever the number of callers. A caller starts a _Job on the loop for
+# requests, and waits for its outcome. So an exception from a signal handler can never interrupt the protocol, and
+# lockd_asyncio needs no thread for a task. Jobs are written with callbacks, because the finally clauses of a generator
+# would also run in a forked child, on the parent's connections.
+
+
+class _Timer:
+    def __init__(self, loop: "_Loop", at: float, callback: "Callable[[], object]", is_patient: bool) -> None:
+        self.loop = loop
+        self.at = at
+        self.callback = callback  # None once it has run or was cancelled
+        self.paused = loop.paused if is_patient else math.inf
+
+    def __lt__(self, other: "_Timer") -> bool:
+        return self.at < other.at
+
+    def cancel(self) -> None:
+        if self.callback:
+            self.callback = None
+            self.loop.live_timers -= 1
+
+
+class _Loop:
+    """Runs callbacks, timers and sockets in one thread, which exits when it is idle. Only submit is for other threads.
+
+    It is not one of asyncio's, which under gevent would count as the running loop of all greenlets.
+    """
+
+    def __init__(self, name: str, does_io: bool) -> None:
+        self.name = name
+        self.does_io = does_io
+        self.pid = os.getpid()
+        self.callbacks = collections.deque()
+        self.timers = []  # a heap
+        self.live_timers = 0
+        self.paused = 0.0  # the total time by which turns have been late
+        self.running = threading.Lock()  # is never waited for, so submit is safe in a signal handler
+        self.sockets = socket.socketpair()  # a byte on the second one wakes the thread
+        for sock in self.sockets:
+            sock.setblocking(False)
+        self.selector = selectors.DefaultSelector()
+        self.selector.register(self.sockets[0], selectors.EVENT_READ, lambda: self.sockets[0].recv(4096))
+
+    def submit(self, callback: "Callable[[], object]") -> None:
+        """Have the loop call a function. Raise RuntimeError if its thread has exited and cannot be started."""
+        self.callbacks.append(callback)
+        if self.running.locked():
+            with contextlib.suppress(BlockingIOError):  # there are bytes enough
+                self.sockets[1].send(b"x")
+            return
+        thread = _Thread(target=self.run, name=self.name, daemon=True)
+        thread.does_io = self.does_io
+        try:
+            thread.start()
+        except RuntimeError:
+            with contextlib.suppress(ValueError):  # a thread that was about to exit has taken it
+                self.callbacks.remove(callback)
+                raise
+
+    def call_at(self, at: float, callback: "Callable[[], object]", is_patient: bool = False) -> _Timer:
+        """Start a timer. A patient one does not count the pauses of this process, which are not a node's fault."""
+        if len(self.timers) > 2 * self.live_timers + 1000:
+            self.timers = [timer for timer in self.timers if timer.callback]
+            heapq.heapify(self.timers)
+        timer = _Timer(self, at, callback, is_patient)
+        heapq.heappush(self.timers, timer)
+        self.live_timers += 1
+        return timer
+
+    def run(self) -> None:
+        while self.callbacks and self.pid == os.getpid() and self.running.acquire(False):
+            try:
+                while self.turn():
+                    pass
+            finally:
+                self.running.release()
+
+    def turn(self) -> bool:
+        """Do all that is due, and wait for more. Return False if nothing has happened, and nothing is planned."""
+        began = _clock()
+        while self.callbacks:
+            self.call(self.callbacks.popleft())
+        timeout = self.run_timers()
+        waiting_since = _clock()
+        try:
+            events = self.selector.select(0 if self.callbacks else timeout)
+        except Exception:
+            if self.pid == os.getpid():
+                raise
+        if self.pid != os.getpid():  # a greenlet survives a fork
+            return False
+        waited = min(_clock() - waiting_since, timeout)
+        for key, _ in events:
+            self.call(key.data)
+        self.paused += max(_clock() - began - waited - _MAX_TURN, 0)
+        return bool(events or self.callbacks or self.live_timers)
+
+    def run_timers(self) -> float:
+        """Run the timers that are due, and return how long the loop may sleep."""
+        now = _clock()
+        while self.timers and (self.timers[0].at <= now or not self.timers[0].callback):
+            timer = heapq.heappop(self.timers)
+            callback = timer.callback
+            if callback and self.paused > timer.paused:
+                timer.at, timer.paused = timer.at + self.paused - timer.paused, self.paused
+                heapq.heappush(self.timers, timer)
+            elif callback:
+                timer.cancel()
+                self.call(callback)
+        # Timers stand still while the machine sleeps, and leases do not.
+        return min(max(self.timers[0].at - _clock(), 0), _TICK) if self.timers else _TICK
+
+    def call(self, callback: "Callable[[], object]") -> None:
+        try:
+            callback()
+        except (Exception, SystemExit):  # others still need this thread
+            logging.getLogger("lockd").exception("%s: a callback has failed", self.name)
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError):  # a child does not inherit a kqueue
+            self.selector.close()
+        for sock in self.sockets:
+            sock.close()
+
+
+class _Runtime:
+    """The threads and connections of a process. Its clients share them, so a client for each request costs little."""
+
+    def __init__(self) -> None:
+        self.loops = []
+        self.connections = _Connections()
+        self.requests = self.add_loop("lockd requests", True)
+        # Beside threads that compute, each system call waits for the GIL. A crowd would then starve the renewals.
+        self.renewals = self.add_loop("lockd renewals", True)
+        # A loss is reported in time even if the others hang, such as on a token file.
+        self.alarms = self.add_loop("lockd alarms", False)
+
+    def add_loop(self, name: str, does_io: bool) -> _Loop:
+        self.loops.append(_Loop(name, does_io))
+        return self.loops[-1]
+
+    def close(self) -> None:
+        """Close the files, and send nothing: after a fork, the parent still uses them."""
+        for resource in self.loops + list(self.connections.all):
+            resource.close()
+
+    __del__ = close
+
+
+_runtimes = {}  # by the pid, and by the kind of threads, which gevent changes
+
+
+def _current_runtime() -> _Runtime:
+    key = (os.getpid(), threading.get_ident)
+    return _runtimes.get(key) or _runtimes.setdefault(key, _Runtime())
+
+
+class _Ticket:
+    """A place at a gate: first in its queue, and then inside."""
+
+    def __init__(self, gates: "_Gates", key: object, on_admission: "Callable[[], object]") -> None:
+        self.gates = gates
+        self.key = key
+        self.on_admission = on_admission
+        self.is_inside = False
+
+    def cancel(self) -> None:
+        """Give up the place. Further calls do nothing."""
+        if self.on_admission:
+            self.on_admission = None
+            self.gates.remove(self)
+
+    def notify(self) -> None:
+        if self.on_admission:
+            self.on_admission()
+
+
+class _Gates:
+    """For each key, a gate that has room for some tickets, and admits the others in order."""
+
+    def __init__(self, loop: _Loop, size: float) -> None:
+        self.loop = loop
+        self.size = size
+        self.by_key = {}  # the tickets inside, and those that wait
+
+    def enter(self, key: object, on_admission: "Callable[[], object]") -> _Ticket:
+        ticket = _Ticket(self, key, on_admission)
+        inside, waiting = self.by_key.setdefault(key, (set(), collections.OrderedDict()))
+        waiting[ticket] = None
+        self.admit_next(inside, waiting)
+        return ticket
+
+    def remove(self, ticket: _Ticket) -> None:
+        inside, waiting = self.by_key[ticket.key]
+        inside.discard(ticket)
+        waiting.pop(ticket, None)
+        ticket.is_inside = False
+        self.admit_next(inside, waiting)
+        if not inside:
+            del self.by_key[ticket.key]
+
+    def admit_next(self, inside: set, waiting: collections.OrderedDict) -> None:
+        if waiting and len(inside) < self.size:
+            ticket, _ = waiting.popitem(last=False)
+            inside.add(ticket)
+            ticket.is_inside = True
+            self.loop.callbacks.append(ticket.notify)
+
+
+class _Engine:
+    """What one client has on the loops of a runtime. Only the loop for requests uses the gates and the counters.
+
+    Each open request needs a connection, so a thousand callers could use up the files of their process and the
+    connections of a node. docs/writing-a-client.md explains the bounds.
+    """
+
+    def __init__(self, client: Client) -> None:
+        def bound(size: int) -> float:
+            return size if client._has_local_queue else math.inf
+
+        self.client = client
+        self.runtime = _current_runtime()
+        self.loop = self.runtime.requests
+        self.seats = _Gates(self.loop, bound(_MAX_WAITS_PER_LOCK))
+        self.spares = _Gates(self.loop, _MAX_SPARES)
+        self.lines = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS_PER_LINE))
+        self.short_requests = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS))
+        self.supersede_turns = _Gates(self.loop, 1)
+        self.supersede_lines = {}  # by the name of a lock
+        self.many_waits = bound(_MANY_WAITS)
+        self.waits = 0  # at the cluster
+        self.served_at = -math.inf  # when a node has last served a request that had to take its turn
+        self.next_warning_at = -math.inf
+        self.renewer = _Renewer(self, self.runtime.renewals)
+        self.shortener = _Shortener(self, self.loop)
+        self.alarm = _Alarm(self, self.runtime.alarms)
+
+    def warn_of_outage(self, since: float, action: str, failures: "dict[_Node, LockdError]") -> None:
+        """Report a call that keeps failing. Otherwise a wrong address would look like a lock that is never free."""
+        now = _clock()
+        if now - since >= _OUTAGE_DELAY and now >= self.next_warning_at:
+            self.next_warning_at = now + _OUTAGE_INTERVAL
+            error = _with_failures(LockdError("still trying to %s: no node has served the request" % action), failures)
+            warn = functools.partial(logging.getLogger("lockd").warning, "%s")
+            if not _start_thread(warn, error, _Thread):  # a handler may block, or take a lock
+                warn(error)
+
+
+class _Job:
+    """Work on the loop for requests. It calls on_done once, with a result or an exception."""
+
+    def __init__(self, engine: _Engine, on_done: "Callable[[Any], object]") -> None:
+        self.engine = engine
+        self.client = engine.client
+        self.loop = engine.loop
+        self.on_done = on_done
+        self.is_done = False
+        self.parts = {}  # by name: timers, tickets, requests and jobs that are cancelled when this one is done
+
+    def start(self) -> None:
+        raise NotImplementedError
+
+    def guarded(self, method: Callable) -> Callable:
+        """Return a callback that does nothing once the job is done, and ends the job with any exception."""
+        def call(*args: object) -> None:
+            try:
+                if not self.is_done:
+                    method(*args)
+            except Exception as e:
+                if self.is_done:
+                    raise
+                self.give_up(e)
+
+        return call
+
+    def set_part(self, name: object, part: Any) -> None:
+        """Replace a part, or with None only cancel it."""
+        earlier = self.parts.pop(name, None)
+        if earlier:
+            earlier.cancel()
+        if part:
+            self.parts[name] = part
+
+    def set_timer(self, name: str, at: float, method: Callable, is_patient: bool = False) -> None:
+        self.set_part(name, self.loop.call_at(at, self.guarded(method), is_patient) if at < math.inf else None)
+
+    def start_part(self, name: object, job: "_Job") -> None:
+        self.set_part(name, job)
+        job.guarded(job.start)()
+
+    def take_turn(self, line: object, method: Callable) -> None:
+        """Call method when a request that does not wait may be sent. Those of one line cannot take all turns."""
+        def enter() -> None:
+            self.set_part("turn", self.engine.short_requests.enter(None, self.guarded(method)))
+
+        self.set_part("line", self.engine.lines.enter(line, self.guarded(enter)))
+
+    def end_turn(self, answer: "dict | LockdError") -> None:
+        if "turn" in self.parts and _is_served(answer):
+            self.engine.served_at = _clock()
+        self.set_part("turn", None)
+        self.set_part("line", None)
+
+    def is_only_queued(self, failures: dict) -> bool:
+        """Report whether the job is merely behind others of its client, which is no reason for a timeout."""
+        return not failures and _clock() - self.engine.served_at < _TICK
+
+    def give_up(self, error: Exception) -> None:
+        self.finish(error)
+
+    def finish(self, outcome: object) -> None:
+        if not self.is_done:
+            self.cancel()
+            self.on_done(outcome)
+
+    def cancel(self) -> None:
+        """End the job without an outcome."""
+        self.is_done = True
+        while self.parts:
+            self.parts.popitem()[1].cancel()
+
+
+class _CallerJob(_Job):
+    """A job for which a caller waits, and which close interrupts. Any thread may call submit and interrupt."""
+
+    def __init__(self, client: Client, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(client._current_engine(), on_done)
+        self.is_interrupted = False
+
+    def submit(self) -> None:
+        try:
+            with self.client._changed:
+                self.client._waits.add(self)
+                self.client._check_open()
+            self.loop.submit(self.guarded(self.start))
+        except (ClientClosed, RuntimeError):
+            self.forget()
+            raise
+
+    def interrupt(self, on_settled: "Callable[[], object]" = lambda: None) -> None:
+        """End the job, because its caller has left or its client is closed. This never blocks.
+
+        on_settled is called when the job has no lock any more, except one that is being withdrawn in the background.
+        """
+        self.is_interrupted = True
+        try:
+            self.loop.submit(lambda: self.abandon(on_settled))
+        except RuntimeError:  # the loop has no thread, so the job is not running
+            self.forget()
+            on_settled()
+
+    def abandon(self, on_settled: "Callable[[], object]") -> None:
+        if not self.is_done:
+            self.give_up(self.interruption())
+        on_settled()
+
+    def close(self) -> None:
+        self.interrupt()
+
+    def interruption(self) -> LockdError:
+        return ClientClosed("the client is closed") if self.client._is_closed else _Cancelled("the wait was cancelled")
+
+    def finish(self, outcome: object) -> None:
+        super().finish(outcome)
+        self.forget()
+
+    def forget(self) -> None:
+        with self.client._changed:
+            self.client._waits.discard(self)
+            if self.client._is_closed:
+                self.client._changed.notify_all()
+
+
+class _Message(NamedTuple):
+    """A request, for any node."""
+
+    path: str
+    body: "dict | None" = None  # without one, it is a GET
+    key: str = ""
+    namespace: str = ""  # that it concerns, or the first of several
+    is_from_holder: bool = False  # it may use the connection that waiters leave alone
+    needs_new_connection: bool = False
+
+
+class _Call(_Job):
+    """Sends a request that does not wait, and retries until a node responds or the time is over."""
+
+    def __init__(self, engine: _Engine, message: _Message, timeout: float, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(engine, on_done)
+        self.message = message
+        self.end = _clock() + timeout
+        self.failures = {}  # by _Node: its last error
+        self.attempts = 0
+        self.sent_at = 0.0  # of the request that has brought the outcome
+
+    def start(self) -> None:
+        self.set_timer("end", self.end, self.time_out, is_patient=True)
+        self.send_in_turn()
+
+    def send_in_turn(self) -> None:
+        self.take_turn(self.message.namespace, self.send)
+
+    def send(self) -> None:
+        on_end = self.guarded(self.handle_answer)
+        self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
+        self.parts["request"].send(self.client._nodes[0])
+
+    def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
+        del self.parts["request"]
+        self.end_turn(answer)
+        self.sent_at = request.sent_at
+        self.attempts += 1
+        if _is_served(answer):
+            self.finish(answer)
+            return
+        self.failures[request.node] = answer
+        if _clock() >= self.end or self.client._are_all_foreign(self.failures):
+            self.finish(_with_failures(answer, self.failures))
+        else:
+            rounds = (self.attempts - 1) // len(self.client._nodes)  # the pause grows once each node has had its turn
+            self.set_timer("retry", _clock() + _pause_after(rounds), self.send_in_turn)
+
+    def time_out(self) -> None:
+        if self.is_only_queued(self.failures):
+            self.end = _clock() + _TICK
+            self.set_timer("end", self.end, self.time_out, is_patient=True)
+        elif "request" not in self.parts:  # which has a timeout of its own
+            error = list(self.failures.values())[-1] if self.failures else LockdError("no node has answered in time")
+            self.finish(_with_failures(error, self.failures))
+
+
+class _Read(_CallerJob):
+    """Reads a lock. With an index it waits for a change, and with -1 or an index it keeps trying during an outage."""
+
+    def __init__(self, client: Client, name: str, index: "int | None", on_done: "Callable[[Any], object]") -> None:
+        self.namespace, self.lock = _parse_name(name)
+        super().__init__(client, on_done)
+        self.index = index
+        self.wait = 0 if index in (None, -1) else _WATCH_WAIT
+        query = ["index=%d" % index, "wait=" + _format_duration(self.wait)] if self.wait else []
+        self.paths = [_with_query(_lock_path(self.namespace, self.lock), query)]
+        if _UNSAFE_IN_PATH.search(self.lock):
+            # Older nodes know only the plain form. They refuse this one, or take it for the lock named "-".
+            self.paths.insert(0, _with_query(_route(self.namespace, self.lock, ""), query))
+        self.failures = {}  # by _Node: its last error
+        self.attempts = 0
+        self.served_at = _clock()
+
+    def start(self) -> None:
+        message = _Message(self.paths[0], namespace=self.namespace)
+        if self.index is None:
+            self.start_part("call", _Call(self.engine, message, _NO_ANSWER_TIMEOUT, self.guarded(self.handle_state)))
+            return
+        on_end = self.guarded(self.handle_answer)
+        request = _Request(self.client, self.loop, message, self.client._nodes[0], self.wait + _CALL_TIMEOUT, on_end)
+        self.set_part("request", request)
+        request.send()
+
+    def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
+        if _is_served(answer):
+            self.handle_state(answer)
+            return
+        if _clock() - request.sent_at > _CALL_TIMEOUT and not request.has_timed_out:
+            self.served_at, self.attempts = _clock(), 0  # it is no outage if a proxy ends each request after a while
+        self.failures[request.node] = answer
+        self.attempts += 1
+        self.engine.warn_of_outage(self.served_at, "watch %s/%s" % (self.namespace, self.lock), self.failures)
+        self.set_timer("retry", _clock() + _pause_after(self.attempts), self.start)
+
+    def handle_state(self, state: "dict | Exception") -> None:
+        if isinstance(state, dict):
+            if (state.get("namespace"), state.get("lock")) == (self.namespace, self.lock):
+                self.finish(state)
+                return
+            state = LockdError("the response names another lock; check the proxy", status=400)
+        self.paths.pop(0)
+        if self.paths and isinstance(state, LockdError) and state._status in (400, 403):
+            self.start()
+        else:
+            state.args = ("state of %s/%s: %s" % (self.namespace, self.lock, state),)
+            self.finish(state)
+
+
+class _Want:
+    """What a call asks for. The constructor checks the arguments of Client.lock."""
+
+    def __init__(
+        self, client: Client, names: "Sequence[str]", *, wait: "float | None" = None, shared: bool = False,
+        limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
+        pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
+        owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
+    ) -> None:
+        self.names = [_parse_name(name) for name in names]
+        self.description = ", ".join("/".join(name) for name in self.names)
+        self.namespace = self.names[0][0] if self.names else ""
+        self.wait = math.inf if wait is None else wait
+        self.ttl = client._ttl if ttl is None else ttl
+        self.owner = client._owner if owner is None else owner
+        self.hold = hold
+        self.supersedes = supersede
+        for argument, seconds in ("wait", self.wait), ("ttl", self.ttl), ("hold", hold):
+            _check_seconds(argument, seconds)
+        if not 0 <= hold <= _MAX_TTL:
+            raise ValueError("hold must be from 0 to %d seconds" % _MAX_TTL)
+        if self.ttl < 1 and hold > self.ttl:  # the cluster would see it only after the grant
+            raise ValueError("ttl must be at least a second")
+        if supersede and len(names) != 1:
+            raise ValueError("supersede needs a single lock")
+        mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
+        terms = {"mode": mode, "limit": limit, "permits": permits, **_slot_terms(shared, limit, slots, pool)}
+        # The lease has to outlast the hold if the process crashes.
+        self.body = {"ttl": _format_duration(max(self.ttl, hold)), "owner": self.owner, **_metadata_terms(metadata)}
+        if supersede:
+            self.body["supersede"] = True
+        if supersede or _fits_in_path(self.names):  # multi-locks cannot supersede
+            self.path = _route(*self.names[0], "/acquire")
+            self.body.update(terms)
+        else:
+            self.path = "/v1/multilock/acquire"
+            self.body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in self.names]
+
+    def message(self, key: str, wait: float) -> _Message:
+        return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace)
+
+
+class _SupersedeLine:
+    """The superseding calls of a client for one lock that are running or being withdrawn."""
+
+    def __init__(self) -> None:
+        self.calls = 0
+        self.newest = None  # the _Wait, of those that wait
+        self.unordered = None  # the _Acquisition that has begun last, until the cluster is known to have ordered it
+
+
+class _Wait(_CallerJob):
+    """One call's wait for locks, first in the client and then at the cluster. Its result is a _Grant that is renewed.
+
+    The cluster orders superseding requests by their arrival, and those of one client can overtake each other on their
+    connections. So a superseding call begins only when the cluster has ordered the client's previous one for the lock.
+    A request that waits gets no response that could prove this. The newer call therefore sends a copy of it with a
+    short wait, which the cluster takes for a retry. Withdrawing the older call would give up its place in the queue.
+    """
+
+    def __init__(
+        self, client: Client, want: _Want, wait: float, user: "Callable[[], object]", on_done: "Callable[[Any], object]"
+    ) -> None:
+        """user is the first of _Grant._users."""
+        super().__init__(client, on_done)
+        self.want = want
+        self.waits = wait > 0
+        self.end = _clock() + wait
+        self.user = user
+        self.acquisition = None
+        self.line = None
+        self.is_counted = False  # in _Engine.waits
+        self.grant = None
+
+    def start(self) -> None:
+        if self.want.supersedes:
+            self.join_line()
+        elif not self.waits:
+            self.try_now()
+        elif len(self.want.names) != 1:
+            self.wait_at_cluster()
+        else:
+            self.set_part("seat", self.engine.seats.enter(self.want.names[0], self.guarded(self.wait_at_cluster)))
+            if not self.parts["seat"].is_inside:
+                self.set_timer("end", self.end, self.try_now)
+
+    def try_now(self) -> None:
+        """Send a request that does not wait. After a wait in the client, it shows who holds the lock."""
+        self.set_part("seat", None)
+        self.attempt(_WaitPlan(_clock(), 0), self.handle_outcome)
+
+    def wait_at_cluster(self) -> None:
+        self.set_part("end", None)
+        self.engine.waits += 1
+        self.is_counted = True
+        if self.engine.waits > self.engine.many_waits:  # a free lock then needs no connection of its own
+            self.attempt(_WaitPlan(_clock(), self.end, longest_request=0), self.handle_try)
+        else:
+            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+
+    def handle_try(self, outcome: object) -> None:
+        if isinstance(outcome, LockHeld) and _clock() < self.end:
+            self.attempt(_WaitPlan(_clock(), self.end), self.handle_outcome)
+        else:
+            self.handle_outcome(outcome)
+
+    def attempt(self, plan: "_WaitPlan", on_done: "Callable[[Any], object]") -> None:
+        if self.is_interrupted:  # so that a crowd which is cancelled together sends nothing more
+            self.finish(self.interruption())
+            return
+        self.acquisition = _Acquisition(self.engine, self.want, plan, self.guarded(on_done))
+        self.acquisition.guarded(self.acquisition.start)()
+
+    def handle_outcome(self, outcome: "tuple[float, dict] | Exception") -> None:
+        if isinstance(outcome, Exception):
+            self.finish(outcome)
+            return
+        self.grant = _Grant(self.client, self.want, *outcome, self.user)
+        self.client._keep(self.grant)
+        self.finish(self.grant)
+
+    def join_line(self) -> None:
+        name = self.want.names[0]
+        self.line = self.engine.supersede_lines.setdefault(name, _SupersedeLine())
+        self.line.calls += 1
+        if self.waits:
+            self.line.newest = self
+        self.set_part("supersede turn", self.engine.supersede_turns.enter(name, self.guarded(self.order_previous)))
+        self.set_timer("end", self.end + _NO_ANSWER_TIMEOUT, lambda: self.finish(LockdError("no node has answered")))
+
+    def order_previous(self) -> None:
+        previous = self.line.unordered
+        if not previous or previous.is_settled:
+            self.supersede()
+            return
+        previous.on_settled.append(self.guarded(self.supersede))
+        if previous.plan.request_wait > 0 and not previous.is_done:
+            copy = previous.want.message(previous.message.key, _COPY_WAIT)
+            self.start_part("copy", _Call(self.engine, copy, math.inf, self.guarded(self.handle_copy)))
+
+    def handle_copy(self, answer: "dict | Exception") -> None:
+        if isinstance(answer, (dict, LockHeld)):  # any other refusal ends the previous call too
+            self.supersede()
+
+    def supersede(self) -> None:
+        if self.acquisition:
+            return  # the previous call was ordered before it ended
+        for name in "copy", "end", "supersede turn":
+            self.set_part(name, None)
+        self.line.unordered = None
+        if self.waits and self.line.newest is not self:
+            problem = {"code": "superseded", "superseded_by": {"lease_id": "", "owner": self.line.newest.want.owner}}
+            self.finish(Superseded("superseded by a newer request of the same client", problem, 409))
+            return
+        self.attempt(_WaitPlan(_clock(), self.end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+        self.line.unordered = self.acquisition
+
+    def leave_line(self) -> None:
+        self.line.calls -= 1
+        if not self.line.calls:
+            del self.engine.supersede_lines[self.want.names[0]]
+
+    def give_up(self, error: Exception) -> None:
+        if self.grant:  # which could not be kept
+            self.release_unused(lambda: self.finish(error))
+        elif self.acquisition and not self.acquisition.is_done:
+            self.acquisition.give_up(error)
+        else:
+            self.finish(error)
+
+    def abandon(self, on_settled: "Callable[[], object]") -> None:
+        if self.grant:
+            self.release_unused(on_settled)
+        else:
+            super().abandon(on_settled)
+
+    def close(self) -> None:
+        """Like interrupt, but a grant that the caller may have got stays."""
+        self.is_interrupted = True
+        self.loop.submit(lambda: self.grant or self.abandon(lambda: None))
+
+    def release_unused(self, on_released: "Callable[[], object]") -> None:
+        def on_done(_: object) -> None:  # if the release fails, the lease expires
+            self.client._end_cleanup(self)
+            on_released()
+
+        self.client._begin_cleanup(self)
+        self.grant._hold_until = 0
+        self.grant.begin_release(on_done)
+
+    def finish(self, outcome: object) -> None:
+        if self.is_done:
+            return
+        self.engine.waits -= self.is_counted
+        if self.line and self.acquisition and not self.acquisition.is_settled:
+            self.acquisition.on_settled.append(self.leave_line)
+        elif self.line:
+            self.leave_line()
+        if isinstance(outcome, LockdError):
+            outcome.args = ("lock %s: %s" % (self.want.description, outcome),)
+        super().finish(outcome)
+
+
+class _WaitPlan:
+    """Divides a wait into overlapping requests. All have the same wait, because a retry must have the same body.
+
+    A wait that has a spare keeps two requests open, so that one keeps the place in the queue if the other's node fails.
+    Its last request ends with the whole wait, so no grant can follow the refusal. Any other wait has one request at a
+    time, and withdraws the last one when the wait is over.
+    """
+
+    def __init__(self, start: float, end: float, longest_request: "float | None" = None) -> None:
+        total = max(end - start, 0)
+        wait = total - min(total / 3, _HEDGE_DELAY) if total > _HEDGE_DELAY else total
+        wait = min(wait, _MAX_REQUEST_WAIT if longest_request is None else longest_request)
+        self.request_wait = wait if wait >= 0.001 else 0
+        self.end = max(end, start)
+        self.last_start = self.end - self.request_wait  # when a request has to be sent to end with the whole wait
+
+    def is_last(self, sent_at: float) -> bool:
+        """Report whether a request lasts until the end of the wait. One that does not wait always does."""
+        return self.request_wait == 0 or sent_at + 0.001 >= self.last_start
+
+    def overshoots(self, sent_at: float) -> bool:
+        return sent_at > self.last_start + _END_TOLERANCE
+
+    def second_at(self, sent_at: float) -> float:
+        """Return when a request that is alone should get company, because its node may hang."""
+        if not self.is_last(sent_at):
+            return min(sent_at + _HEDGE_DELAY, self.last_start)
+        if self.request_wait > _HEDGE_DELAY:
+            return math.inf
+        # A short request is about to end anyway, so it gets company only if its response is overdue.
+        return sent_at + max(_HEDGE_DELAY, self.request_wait + _HEDGE_DELAY / 2)
+
+    def successor_at(self, sent_at: float, has_spare: bool) -> float:
+        """Return when the request is due that keeps the place after this one."""
+        if self.is_last(sent_at):
+            return math.inf
+        at = sent_at + self.request_wait - min(self.request_wait / 4, _MAX_OVERLAP)
+        return min(at, self.last_start) if has_spare else at
+
+    def is_over(self, sent_at: float, now: float) -> bool:
+        """Report whether the wait ends with the refusal or failure of a request. Clocks may differ by 2 %."""
+        is_near_end = now + self.request_wait / 50 + 0.001 >= self.end
+        return self.request_wait == 0 or now >= self.end or self.is_last(sent_at) and is_near_end
+
+
+class _Acquisition(_Job):
+    """Requests under one Idempotency-Key, which stand for one place in the queue.
+
+    Its result is when the granted request was sent, and the grant.
+    """
+
+    def __init__(self, engine: _Engine, want: _Want, plan: _WaitPlan, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(engine, on_done)
+        self.want = want
+        self.plan = plan
+        self.message = want.message(uuid.uuid4().hex, plan.request_wait)
+        self.confirmed_at = _clock()  # until when the key was certainly not superseded
+        self.served_at = _clock()  # when a node last seemed to have the call in its queue
+        self.open_requests = []  # the oldest first
+        self.overshoots = False  # a request lasts longer than the wait
+        self.refusal = None  # the last LockHeld
+        self.last_error = None
+        self.failures = 0  # in a row
+        self.was_reached = False  # a node may have received a request
+        self.may_be_queued = False  # and did not refuse it as unavailable
+        self.node_failures = {}  # by _Node: its last error
+        self.closed_answers = 0  # in a row: see is_cluster_closed
+        self.is_settled = False  # it is done, and withdrawn if need be
+        self.on_settled = []
+
+    @property
+    def has_spare(self) -> bool:
+        return "spare" in self.parts and self.parts["spare"].is_inside
+
+    def start(self) -> None:
+        self.set_timer("timeout", self.plan.end + _NO_ANSWER_TIMEOUT, self.time_out, is_patient=True)
+        self.send_in_turn()
+
+    def time_out(self) -> None:
+        if self.plan.request_wait == 0 and self.is_only_queued(self.node_failures):
+            self.set_timer("timeout", _clock() + _TICK, self.time_out, is_patient=True)
+        else:
+            self.give_up(self.refusal or self.describe_silence())
+
+    def send_in_turn(self) -> None:
+        if self.plan.request_wait > 0 or self.open_requests:
+            self.send_request()
+        else:  # tries have lines of their own, so that a release does not wait behind all of them
+            self.take_turn((self.want.namespace, "acquire"), self.send_request)
+
+    def ask_for_spare(self) -> None:
+        def send_second() -> None:
+            if len(self.open_requests) == 1:
+                self.send_request()
+
+        self.set_part("spare", self.engine.spares.enter(None, self.guarded(send_second)))
+
+    def send_request(self) -> None:
+        """Send the request, and plan the next. A second one goes to a node that has none of the open ones."""
+        now, plan = _clock(), self.plan
+        self.check_confirmed(now)
+        may_have_two = self.has_spare or plan.request_wait == 0
+        second_at = math.inf if self.open_requests else plan.second_at(now)
+        next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
+        self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
+        if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:
+            self.set_timer("second request", second_at, self.ask_for_spare)
+        if plan.overshoots(now) and not self.overshoots:
+            self.overshoots = True
+            self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
+        busy_nodes = [request.node for request in self.open_requests if may_have_two]
+        node, timeout = min(self.client._nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
+        self.open_requests.append(request)
+        request.send()
+
+    def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
+        now = _clock()
+        self.open_requests.remove(request)
+        if not self.open_requests:
+            self.end_turn(answer)
+        if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
+            for other in self.open_requests:
+                if other.sent_at < request.sent_at and not answer.get("waited_ms"):
+                    self.client._avoid(other.node)  # it has sat on a request for a free lock
+            self.finish((request.sent_at, answer))
+            return
+        is_misdirected = isinstance(answer, LockdError) and answer._status == 421  # so nothing was done
+        if request.has_connected and not is_misdirected:
+            self.count_answer(answer, now)
+        if isinstance(answer, (dict, LockLost)):
+            self.change_key(answer)
+        else:
+            self.note_error(request, answer, now)
+        if self.refusal and self.plan.is_over(request.sent_at, now):
+            raise self.refusal
+        has_waited, is_held = now - request.sent_at > _CALL_TIMEOUT, answer is self.refusal
+        is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
+        if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
+            return  # the others keep the place
+        # It is no failure if a proxy ends each request after a while.
+        self.failures = 0 if has_waited else self.failures + 1
+        self.set_timer("next request", now + _pause_after(self.failures), self.send_in_turn)
+
+    def change_key(self, answer: "dict | LockdError") -> None:
+        """Start again, because the key stands for a grant whose lease has expired before the answer arrived."""
+        if self.want.supersedes:  # under a new key, it would cancel the newer requests that wait by now
+            raise LockLost("the grant ended before it arrived, and newer requests may be waiting")
+        while self.open_requests:
+            self.open_requests.pop().cancel()
+        self.end_turn(answer)
+        self.message = self.message._replace(key=uuid.uuid4().hex)
+
+    def note_error(self, request: "_Request", error: LockdError, now: float) -> None:
+        """Record a refusal or a failure. Raise it if it is final."""
+        self.last_error = error
+        if isinstance(error, LockHeld):
+            self.refusal, self.served_at = error, now
+            self.node_failures.pop(request.node, None)
+            self.confirmed_at = max(self.confirmed_at, min(request.sent_at + self.plan.request_wait, now))
+            return
+        if not error._is_retryable:
+            raise error
+        self.node_failures[request.node] = error
+        if not self.open_requests and self.client._are_all_foreign(self.node_failures) or self.is_cluster_closed():
+            raise _with_failures(error, self.node_failures)
+        # A request that has stayed open for a while is probably in the queue, unless it has got no response at all.
+        is_unanswered = request.has_connected and request.has_timed_out
+        has_waited = any(r.has_connected and now - r.sent_at > _CALL_TIMEOUT for r in [request, *self.open_requests])
+        if has_waited and not is_unanswered and self.plan.request_wait > 0:
+            self.served_at = now
+        if not is_unanswered or self.served_at <= request.sent_at:
+            self.engine.warn_of_outage(self.served_at, "lock " + self.want.description, self.node_failures)
+
+    def has_enough_requests(self) -> bool:
+        """Report whether one request is open, or with a spare two. Two at the same node may both hang."""
+        nodes = [request.node for request in self.open_requests]
+        return len(set(nodes) if len(self.client._nodes) > 1 else nodes) >= (2 if self.has_spare else 1)
+
+    def check_confirmed(self, now: float) -> None:
+        """Raise LockdError if the key may be superseded and forgotten. One more request would cancel its successor."""
+        if not self.may_be_queued and not self.open_requests:
+            self.confirmed_at = now  # no earlier request can have been superseded
+        if self.want.supersedes and now > self.confirmed_at + _MAX_UNCONFIRMED:
+            text = "it may have been superseded: no node has confirmed the wait for %d seconds" % _MAX_UNCONFIRMED
+            raise _with_failures(LockdError(text, {"code": "outcome_unknown"}), self.node_failures)
+
+    def count_answer(self, answer: "dict | LockdError", now: float) -> None:
+        self.was_reached = True
+        if not isinstance(answer, LockdError) or answer.code != "unavailable":
+            self.may_be_queued = True
+        is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + _NO_ANSWER_TIMEOUT
+        self.closed_answers = self.closed_answers + 1 if is_closed else 0
+
+    def is_cluster_closed(self) -> bool:
+        """Report whether the nodes ask for a retry only after the call would have given up, as after a restore."""
+        return not self.open_requests and self.closed_answers >= len(self.client._nodes)
+
+    def describe_silence(self) -> LockdError:
+        for request in self.open_requests:
+            self.node_failures.setdefault(request.node, LockdError("no response"))
+        return _with_failures(self.last_error or LockdError("no node has answered in time"), self.node_failures)
+
+    def give_up(self, error: Exception) -> None:
+        """End with an error, and withdraw the key in the background if the locks may yet be granted."""
+        is_refused = error is self.last_error and (not error._is_retryable or self.is_cluster_closed())
+        # The client's next superseding call may have sent a copy of this one.
+        may_have_copy = self.want.supersedes and self.plan.request_wait > 0 and error is self.refusal
+        is_open = any(request.has_connected for request in self.open_requests)
+        if is_open or may_have_copy or self.was_reached and not is_refused:
+            self.client._begin_cleanup(self)
+            withdrawal = _Withdrawal(self.engine, self.want, self.message, self.settle)
+            self.loop.callbacks.append(withdrawal.guarded(withdrawal.start))
+            super().finish(error)
+        else:
+            self.finish(error)
+
+    def finish(self, outcome: object) -> None:
+        super().finish(outcome)
+        self.settle(None)
+
+    def settle(self, _: object) -> None:
+        """If a withdrawal has failed, a grant of the key expires."""
+        self.is_settled = True
+        self.client._end_cleanup(self)
+        while self.on_settled:
+            self.on_settled.pop()()
+
+    def cancel(self) -> None:
+        super().cancel()
+        for request in self.open_requests:
+            request.cancel()
+
+
+class _Withdrawal(_Job):
+    """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed."""
+
+    def __init__(self, engine: _Engine, want: _Want, message: _Message, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(engine, on_done)
+        self.want = want
+        self.message = message
+
+    def start(self) -> None:
+        self.call(self.message._replace(path=_with_query(self.message.path, ["cancel=true"])), self.handle_withdrawal)
+
+    def call(self, message: _Message, method: Callable) -> None:
+        self.start_part("call", _Call(self.engine, message, _WITHDRAW_TIMEOUT, self.guarded(method)))
+
+    def handle_withdrawal(self, answer: "dict | Exception") -> None:
+        # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
+        if isinstance(answer, LockdError) and not answer._is_retryable and not self.want.supersedes:
+            without_wait = self.want.message(self.message.key, 0)
+            self.set_timer("place", _clock() + _PLACE_TIMEOUT, lambda: self.call(without_wait, self.handle_search))
+        else:
+            self.release_if_granted(answer)  # a proxy may have dropped the query
+
+    def handle_search(self, answer: "dict | Exception") -> None:
+        if isinstance(answer, LockdError) and answer.code == "idempotency_mismatch":
+            self.call(self.message, self.release_if_granted)  # the key has a grant, which the same request brings again
+        else:
+            self.release_if_granted(answer)
+
+    def release_if_granted(self, answer: "dict | Exception") -> None:
+        if isinstance(answer, dict) and "lease" in answer:
+            messages = _release_messages(self.want.names, _tokens_of(answer), answer["lease"], 0)
+            self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
+        else:
+            self.finish(answer)
+
+
+class _Release(_Job):
+    """Sends the requests of one release. Its outcome is None, or an exception: a LockLost if there is one."""
+
+    def __init__(
+        self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]"
+    ) -> None:
+        super().__init__(engine, on_done)
+        self.messages = messages
+        self.timeout = timeout
+        self.answers = []
+
+    def start(self) -> None:
+        for message in self.messages:
+            self.start_part(message.key, _Call(self.engine, message, self.timeout, self.guarded(self.handle_answer)))
+
+    def handle_answer(self, answer: "dict | Exception") -> None:
+        # The release of several locks succeeds if any of them was still held.
+        is_partial = isinstance(answer, dict) and answer.get("not_held")
+        self.answers.append(LockLost("one of the locks was taken away") if is_partial else answer)
+        if len(self.answers) == len(self.messages):
+            errors = [answer for answer in self.answers if isinstance(answer, Exception)]
+            self.finish(max(errors, key=lambda error: isinstance(error, LockLost), default=None))
+
+
+class _Keeper:
+    """Looks at the locks of a client on one of the loops, at least once a second while there are any.
+
+    That keeps the loop's thread running, so that keeping or releasing a lock never depends on a new thread.
+    """
+
+    def __init__(self, engine: _Engine, loop: _Loop) -> None:
+        self.engine = engine
+        self.client = engine.client
+        self.loop = loop
+        self.step_at = math.inf  # guarded by client._changed
+        self.timer = None
+
+    def step(self, now: float) -> float:
+        """Do what is due, and return when more will be. The caller has client._changed."""
+        raise NotImplementedError
+
+    def step_by(self, at: float) -> None:
+        """Plan a step for a time at the latest, or raise RuntimeError. Any thread that has _changed may call this."""
+        at = min(at, _clock() + _TICK)
+        if at < self.step_at:
+            self.loop.submit(self.set_timer)
+            self.step_at = at
+
+    def set_timer(self) -> None:
+        with self.client._changed:
+            if self.timer:
+                self.timer.cancel()
+            self.timer = self.loop.call_at(self.step_at, self.run) if self.step_at < math.inf else None
+
+    def run(self) -> None:
+        with self.client._changed:
+            now = _clock()
+            is_needed = self.client._engine is self.engine and (self.client._held or self.client._untold)
+            self.step_at = now + _TICK if is_needed else math.inf
+            try:
+                if is_needed:
+                    self.step_at = min(self.step(now), self.step_at)
+            finally:
+                self.set_timer()
+
+
+class _Alarm(_Keeper):
+    """Ends the locks that have expired, and reports losses."""
+
+    def step(self, now: float) -> float:
+        for grant in list(self.client._held):
+            grant._lose_if_expired(now)
+        while self.client._untold:
+            self.loop.callbacks.append(self.client._untold.popleft()._tell)
+        return min((grant._valid_until for grant in self.client._held), default=math.inf)
+
+
+class _Shortener(_Keeper):
+    """Gives a lease the TTL of its lock in place of the hold, which also renews it. Earlier promises stand."""
+
+    def step(self, now: float) -> float:
+        grants = [grant for grant in self.client._held if grant._has_long_ttl and grant._is_in_use()]
+        for grant in grants:
+            if now >= grant._shorten_at:
+                grant._shorten_at = math.inf
+                self.loop.callbacks.append(functools.partial(self.shorten, grant))
+        return min((grant._shorten_at for grant in grants), default=math.inf)
+
+    def shorten(self, grant: "_Grant") -> None:
+        def on_done(answer: "dict | Exception") -> None:
+            with self.client._changed:
+                grant._shorten_at = _clock() + want.ttl / 3
+                if isinstance(answer, (dict, LockLost)):
+                    result = answer if isinstance(answer, dict) else {"code": answer.code}
+                    grant._has_long_ttl = bool(grant._apply_renewal(_clock(), call.sent_at, result))
+
+        want = grant._want
+        path = "/v1/leases/%s/keepalive" % urllib.parse.quote(grant._lease, safe="")
+        message = _Message(path, {"ttl": _format_duration(want.ttl)}, namespace=want.namespace)
+        call = _Call(self.engine, message, want.ttl / 3, on_done)
+        call.guarded(call.start)()
 
 
 class _Lane:
@@ -993,19 +2107,95 @@ class _Lane:
     def __init__(self):
         self.retry_at = 0
         self.node = None  # that gets the next keepalive; None for the client's current one
+        self.is_renewing = False
+        self.failures = 0  # in a row
+
+
+class _Renewer(_Keeper):
+    """Renews the locks of a client in batches.
+
+    TTLs that are within a factor of two share a pair of lanes. So a lock with a short TTL neither waits for a slow
+    request of the others, nor has them renewed at its pace.
+    """
+
+    def __init__(self, engine: _Engine, loop: _Loop) -> None:
+        super().__init__(engine, loop)
+        self.lanes = collections.defaultdict(_Lane)  # by _Grant._ttl_class and _Grant._is_failing
+
+    def step(self, now: float) -> float:
+        members = collections.defaultdict(list)
+        for grant in list(self.client._held):
+            grant._lose_if_expired(now)
+            if grant._needs_keepalive(now):
+                members[self.lanes[grant._ttl_class, grant._is_failing]].append(grant)
+        step_at = min((grant._valid_until for grant in self.client._held), default=math.inf)
+        for lane, grants in members.items():
+            if lane.is_renewing:
+                continue  # the response brings the next step
+            batch = heapq.nsmallest(_MAX_KEEPALIVE_LEASES, grants, key=operator.attrgetter("_renew_at"))
+            due_at = max(batch[0]._renew_at, lane.retry_at)
+            if due_at > now:
+                step_at = min(step_at, due_at)
+            else:
+                lane.is_renewing = True
+                self.loop.callbacks.append(functools.partial(self.renew, lane, batch))
+        return step_at
+
+    def renew(self, lane: _Lane, batch: "list[_Grant]") -> None:
+        def is_final(request: _Request, answer: "dict | LockdError") -> bool:
+            # A second node that is cut off fails quickly, and must not cancel a first one that is only slow.
+            results = _keepalive_results(answer, len(batch))
+            is_renewed = all(result.get("code") in (None, "", "lease_not_found") for result in results)
+            return bool(results) and (is_renewed or request is hedged.requests[0])
+
+        # Behind a TCP balancer, only a new connection reaches another node. It may also be refused, so they alternate.
+        reconnects = len(self.client._nodes) == 1 and lane.failures % 2 == 1
+        body = {"leases": [grant._lease for grant in batch]}
+        message = _Message("/v1/leases/keepalive", body, is_from_holder=True, needs_new_connection=reconnects)
+        timeout = min(_CALL_TIMEOUT, min(grant._want.ttl for grant in batch) / 6)
+        on_end = functools.partial(self.handle_answer, lane, batch)
+        hedged = _HedgedRequest(self.client, self.loop, message, timeout, on_end, is_final)
+        hedged.send(lane.node if lane.node in self.client._nodes else self.client._nodes[0])
+
+    def handle_answer(
+        self, lane: _Lane, batch: "list[_Grant]", request: "_Request", answer: "dict | LockdError"
+    ) -> None:
+        results, error = _keepalive_results(answer, len(batch)), answer if isinstance(answer, LockdError) else None
+        if not results and not error:
+            error = LockdError("the answer to the keepalive names other leases")
+        with self.client._changed:
+            now, nodes, failing_lane = _clock(), self.client._nodes, self.lanes[batch[0]._ttl_class, True]
+            lane.is_renewing, lane.retry_at = False, now + batch[0]._want.ttl / 30
+            position = nodes.index(request.node) if request.node in nodes else -1  # DNS may have dropped it
+            next_node = nodes[(position + 1) % len(nodes)]
+            for grant in batch:
+                grant._renewal_error = error
+            for grant, result in zip(batch, results):
+                grant._renewal_error = grant._apply_renewal(now, request.sent_at, result)
+                grant._is_failing = bool(grant._renewal_error)
+            failed = sum(1 for grant in batch if grant._renewal_error)
+            retrying = lane if error else failing_lane
+            if failed:
+                retrying.node, retrying.retry_at, retrying.failures = next_node, lane.retry_at, retrying.failures + 1
+            if not failed or lane is not retrying:
+                lane.node, lane.retry_at, lane.failures = next_node if failed == len(batch) else request.node, 0, 0
+            if failed == len(batch) and lane is not failing_lane:
+                self.client._avoid(request.node)  # it may be cut off from the cluster
+        self.run()
 
 
 class _Grant:
     """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
 
-    def __init__(self, client, description, path, sent_at, grant, on_lost):
-        self.tokens = [g["token"] for g in grant.get("grants", [grant])]
+    def __init__(self, client, want, sent_at, grant, user):
+        self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
         self._client = client
-        self._description = description
-        self._path = path
-        self._on_lost = on_lost
+        self._want = want
+        self._description = want.description
+        self._on_lost = None
+        self._is_on_lost_brief = False  # it needs no thread of its own
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
@@ -1013,9 +2203,15 @@ class _Grant:
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
         self._block_thread = None  # that has used it for a with statement
-        self._lane = client._healthy_lane
+        # Functions that report whether some code can still release the lock. Without any, it is not renewed.
+        self._users = [user]
+        self._ttl_class = math.frexp(want.ttl)[1]
+        self._is_failing = False  # the last response to a keepalive had an error for this lease
         self._renewal_error = None  # of the last keepalive
         self._valid_until = 0  # when others may get the lock
+        self._hold_until = _clock() + want.hold  # until when they cannot, even after the release
+        self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
+        self._shorten_at = _clock() + want.ttl / 3
         self._extend(_clock(), sent_at, grant)
 
     @property
@@ -1032,37 +2228,89 @@ class _Grant:
 
     def release(self):
         """See Lock.release."""
+        outcomes = queue.SimpleQueue()
+        self.begin_release(outcomes.put)
+        if not _is_io_thread():  # there, the garbage collector has closed a generator
+            self._client._await(outcomes)
+
+    def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
+        """Release the lock without blocking. on_done gets what release would raise, or None."""
+        def report(error: "Exception | None") -> None:
+            reason = lost_reason or (error if isinstance(error, LockLost) else None)
+            if reason:
+                self._was_lost = True
+                on_done(LockLost("%s: %s" % (self._description, reason)))
+            elif error:
+                unconfirmed = LockdError("release %s: no node has confirmed it: %s" % (self._description, error))
+                unconfirmed.__cause__ = error
+                on_done(unconfirmed)
+            else:
+                on_done(None)
+
         with self._client._changed:
-            if self._is_released:
-                return
-            now = _clock()
-            self._lose_if_expired(now)
-            lost_reason, self._end_reason = self._end_reason, "it was released"
-            self._is_released = True
-            self._client._held.discard(self)
-            self._client._changed.notify_all()
-            time_left = self._valid_until - now
-        if time_left > 0 and self._pid == os.getpid():  # the parent may still be stopping its work
+            was_released = self._is_released
+            if not was_released:
+                self._lose_if_expired(_clock())
+                lost_reason, self._end_reason = self._end_reason, "it was released"
+                self._is_released = True
+                self._client._held.discard(self)
+                self._client._changed.notify_all()
+        if was_released:
+            on_done(None)
+        else:
+            self._send_release(_RELEASE_TIMEOUT, report)
+
+    def _send_release(self, timeout: float, on_done: "Callable[[Exception | None], object]") -> None:
+        now = _clock()
+        if now >= self._valid_until or self._pid != os.getpid():  # the parent may still be stopping its work
+            on_done(None)
+            return
+        engine = self._client._current_engine()
+        messages = _release_messages(self._want.names, self.tokens, self._lease, self._hold_until - now)
+        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done)
+        try:
+            engine.loop.submit(release.guarded(release.start))
+        except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
+            on_done(e)
+
+    def notify_of_loss(self, on_lost: "Callable[[_Grant], object]", is_brief: bool = False) -> None:
+        """Have on_lost called if the lock is lost, or has been. Raise RuntimeError if no thread can watch it."""
+        engine = self._client._current_engine()
+        with self._client._changed:
+            self._client._check_open()  # close may have released the lock without waiting for on_lost
+            engine.alarm.step_by(self._valid_until)
+            self._on_lost, self._is_on_lost_brief = on_lost, is_brief
+            if self._end_reason:
+                self._plan_telling()
+
+    def _tell(self) -> None:
+        def tell(_: object) -> None:
             try:
-                answer = self._client._release(self._path, self._lease, min(time_left, _RELEASE_TIMEOUT))
-                # The release of several locks succeeds if any of them was still held.
-                if len(self.tokens) > 1 and len(answer["released"]) < len(self.tokens):
-                    lost_reason = lost_reason or "one of the locks was taken away"
-            except LockLost as e:
-                lost_reason = lost_reason or e
-            except LockdError as e:
-                if not lost_reason:
-                    raise LockdError("release %s: no node has confirmed it: %s" % (self._description, e)) from e
-        if lost_reason:
-            self._was_lost = True
-            raise LockLost("%s: %s" % (self._description, lost_reason))
+                self._on_lost(self)
+            finally:
+                with self._client._changed:
+                    self._is_being_told = False
+                    self._client._changed.notify_all()
+
+        if self._is_on_lost_brief or not _start_thread(tell, None):
+            tell(None)
+
+    def _is_in_use(self) -> bool:
+        return any(user() for user in self._users)
 
     # The methods below are called with client._changed.
 
+    def _needs_keepalive(self, now: float) -> bool:
+        # A keepalive would extend a hold. So a lease with a long TTL gets one only if it could not get a shorter TTL
+        # for so long that it would soon expire, as during an upgrade of the cluster.
+        is_short = not self._has_long_ttl or self._valid_until - now <= self._want.ttl * 2 / 3
+        return is_short and not self._end_reason and self._is_in_use()
+
     def _extend(self, now, sent_at, answer):
         """Apply an answer that promises the lock for some time."""
+        ttl = self._want.ttl
         self._valid_until = max(self._valid_until, _valid_until(sent_at, answer))
-        self._renew_at = max(self._valid_until - self._client._ttl * 2 / 3, now + self._client._ttl / 10)
+        self._renew_at = max(min(self._valid_until, now + ttl) - ttl * 2 / 3, now + ttl / 10)
 
     def _apply_renewal(self, now, sent_at, result):
         """Apply the answer to a keepalive. Return an error if it should be repeated soon."""
@@ -1081,327 +2329,383 @@ class _Grant:
 
     def _lose_if_expired(self, now):
         if now >= self._valid_until:
-            self._lose("it was not renewed in time: %s" % (self._renewal_error or "the process stood still"))
+            why = self._renewal_error or ("the process stood still" if self._is_in_use() else "its block was left")
+            self._lose("it was not renewed in time: %s" % why)
 
     def _lose(self, reason):
         if self in self._client._held:
             self._client._held.discard(self)
             self._end_reason = reason
-            if self._on_lost:
-                self._is_being_told = True
-                self._client._untold.append(self)
+            if self._on_lost and self._is_in_use():
+                self._plan_telling()
             self._client._changed.notify_all()
 
-
-class _Cancellation:
-    """Lets another thread end one wait for a lock."""
-
-    def __init__(self) -> None:
-        self.is_cancelled = False
-        self.answers = queue.SimpleQueue()  # unlike a Queue, it is safe in a signal handler
-        self.cleanup = None  # the thread that releases a late grant
-
-    def cancel(self) -> None:
-        """End the wait, even if it has not begun yet. This never blocks."""
-        self.is_cancelled = True
-        self.answers.put((None, None))
-
-    def join(self) -> None:
-        """Wait until a wait that has ended has left nothing behind."""
-        if self.cleanup:
-            self.cleanup.join()
+    def _plan_telling(self) -> None:
+        self._is_being_told = True
+        self._client._untold.append(self)
+        self._client._engine.alarm.step_by(0)
 
 
-class _Acquisition:
-    """Requests under one Idempotency-Key, which stand for one place in the queue.
+class _HedgedRequest:
+    """A request that is safe to retry, at one node, and if that is slow also at another one.
 
-    Two of them wait at any time, at different nodes. So one keeps the place if the node or the
-    connection of the other one fails.
+    on_end gets the first answer that is_final accepts, or else the last one.
     """
 
-    def __init__(self, client, description, path, body, wait, cancellation):
+    def __init__(
+        self, client: Client, loop: _Loop, message: _Message, timeout: float,
+        on_end: "Callable[[_Request, Any], object]",
+        is_final: "Callable[[_Request, Any], bool]" = lambda request, answer: _is_served(answer),
+    ) -> None:
         self.client = client
-        self.cancellation = cancellation
-        self.description = description
-        self.path = _action_path(path, "acquire")
-        self.release_path = path
-        self.end = math.inf if wait is None else _clock() + wait
-        # A repeated request must be the same, so all have the same wait. The last one ends with
-        # the whole wait. So its refusal is certain.
-        if wait is None:
-            wait = _MAX_REQUEST_WAIT
-        elif wait > 2 * _ALONE_INTERVAL:
-            wait = min(wait * 2 / 3, _MAX_REQUEST_WAIT)
-        self.supersedes = "supersede" in body
-        if self.supersedes:
-            wait = min(wait, _SHORT_REQUEST_WAIT)
-        self.request_wait = wait
-        self.body = dict(body, wait=_format_duration(wait))
-        self.key = uuid.uuid4().hex
-        self.confirmed_at = _clock()  # until when the key was certainly not superseded
-        self.open_requests = []
-        self.answers = cancellation.answers  # pairs of a request and its answer or LockdError
-        self.last_error = None
-        self.was_reached = False  # a node may have received a request
-        self.may_be_queued = False  # and did not refuse it as unavailable
-        self.node_failures = {}  # by _Node: its last error
-        self.closed_answers = 0  # in a row: see is_cluster_closed
+        self.loop = loop
+        self.message = message
+        self.timeout = timeout
+        self.on_end = on_end
+        self.is_final = is_final
+        self.requests = []
+        self.timer = None
+        self.best = None  # the last request with a response, and its answer
 
-    def run(self):
-        """Return when the granted request was sent, and the grant."""
-        try:
-            return self.wait_for_grant()
-        except BaseException as e:  # also KeyboardInterrupt
-            for request in self.open_requests:
-                request.cancel()
-            is_refused = e is self.last_error and (not e._is_retryable or self.is_cluster_closed())
-            if self.open_requests or self.was_reached and not is_refused:
-                # The locks may be granted at this very moment. The process ends after this thread.
-                self.start_cleanup()
-            if isinstance(e, LockdError):
-                e.args = ("lock %s: %s" % (self.description, e),)
-            raise
+    def send(self, node: _Node) -> None:
+        if not self.requests:
+            # A node takes half the timeout of a keepalive to report a group without a leader.
+            delay = min(_HEDGE_DELAY, self.timeout * 2 / 3)
+            self.timer = self.loop.call_at(_clock() + delay, self.send_second, is_patient=True)
+        self.requests.append(_Request(self.client, self.loop, self.message, node, self.timeout, self.handle_answer))
+        self.requests[-1].send()
 
-    def start_cleanup(self) -> None:
-        cleanup = _Thread(target=self.withdraw, daemon=False)
-        try:
-            cleanup.start()
-        except RuntimeError:  # the system allows no more threads, or the program is exiting
-            self.withdraw()
-            return
-        self.cancellation.cleanup = cleanup
-        with self.client._changed:
-            self.client._cleanups.add(cleanup)
+    def send_second(self) -> None:
+        self.send(min(self.client._nodes, key=lambda node: node == self.requests[0].node))
 
-    def wait_for_grant(self):
-        refusal, failures, send_at = None, 0, _clock()
-        while True:
-            if self.cancellation.is_cancelled:
-                self.client._check_open()
-                raise _Cancelled("the wait was cancelled")
-            now = _clock()
-            if now >= self.end + _NO_ANSWER_TIMEOUT:
-                raise refusal or self.describe_silence()
-            if now >= send_at:
-                self.check_confirmed(now)
-                send_at = self.send_request(now)
-            try:
-                request, answer = self.answers.get(timeout=min(send_at, self.end + _NO_ANSWER_TIMEOUT) - now)
-            except queue.Empty:
-                continue
-            if request not in self.open_requests:
-                continue  # its key was given up
-            now = _clock()
-            if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
-                return request.sent_at, answer
-            is_misdirected = isinstance(answer, LockdError) and answer._status == 421  # so nothing was done
-            if request.has_connected and not is_misdirected:
-                self.count_answer(answer, now)
-            self.open_requests.remove(request)
-            if isinstance(answer, (dict, LockLost)):
-                if self.supersedes:  # under a new key, it would cancel the newer requests that wait by now
-                    raise LockLost("the grant ended before it arrived, and newer requests may be waiting")
-                # The locks were granted, and the lease has expired before the answer arrived. The
-                # key stands for that grant.
-                self.key, self.open_requests = uuid.uuid4().hex, []
-            else:
-                self.last_error = answer
-                if isinstance(answer, LockHeld):
-                    refusal = answer
-                    self.node_failures.pop(request.node, None)
-                    self.confirmed_at = max(self.confirmed_at, min(request.sent_at + self.request_wait, now))
-                elif not answer._is_retryable:
-                    raise answer
-                else:
-                    self.node_failures[request.node] = answer
-                    has_no_node = not self.open_requests and self.client._are_all_foreign(self.node_failures)
-                    if has_no_node or self.is_cluster_closed():
-                        raise _with_failures(answer, self.node_failures)
-            if refusal and now + self.request_wait / 50 >= self.end:  # clocks may differ by 2 %
-                raise refusal
-            has_waited = now - request.sent_at > _CALL_TIMEOUT
-            if self.open_requests and (has_waited or answer is refusal):
-                continue  # the other request keeps the place
-            # It is no failure if a proxy ends each request after a while.
-            failures = 0 if has_waited else min(failures + 1, 5)
-            send_at = now + 0.05 * 2**failures * random.uniform(0.5, 1)
+    def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
+        is_final = self.is_final(request, answer)
+        if is_final or not self.best or isinstance(answer, dict):
+            self.best = (request, answer)
+        if is_final or all(other.has_ended for other in self.requests):
+            if not self.requests[0].has_ended:
+                self.requests[0].note_silence()
+            self.cancel()
+            self.on_end(*self.best)
 
-    def check_confirmed(self, now: float) -> None:
-        """Raise LockdError if the key may be superseded and forgotten. One more request would cancel its successor."""
-        if not self.may_be_queued and not self.open_requests:
-            self.confirmed_at = now  # no earlier request can have been superseded
-        if self.supersedes and now > self.confirmed_at + _MAX_UNCONFIRMED:
-            text = "it may have been superseded: no node has confirmed the wait for %d seconds" % _MAX_UNCONFIRMED
-            raise _with_failures(LockdError(text, {"code": "outcome_unknown"}), self.node_failures)
-
-    def count_answer(self, answer: "dict | LockdError", now: float) -> None:
-        self.was_reached = True
-        if not isinstance(answer, LockdError) or answer.code != "unavailable":
-            self.may_be_queued = True
-        is_closed = not self.may_be_queued and now + answer._retry_after > self.end + _NO_ANSWER_TIMEOUT
-        self.closed_answers = self.closed_answers + 1 if is_closed else 0
-
-    def is_cluster_closed(self) -> bool:
-        """Report whether the nodes ask for a retry only after the call would have given up, as after a restore."""
-        return not self.open_requests and self.closed_answers >= len(self.client._nodes)
-
-    def describe_silence(self) -> LockdError:
-        for request in self.open_requests:
-            self.node_failures.setdefault(request.node, LockdError("no response"))
-        return _with_failures(self.last_error or LockdError("no node has answered in time"), self.node_failures)
-
-    def send_request(self, now):
-        """Send the request to one more node. Return when to send it again."""
-        interval = _REPEAT_INTERVAL if self.open_requests else _ALONE_INTERVAL
-        if self.supersedes:
-            interval = min(interval, _SHORT_REPEAT_INTERVAL)
-        busy_nodes = [request.node for request in self.open_requests]
-        request = _Request(self.client, self.path, self.body, self.request_wait + _CALL_TIMEOUT, self.key, busy_nodes)
-        self.open_requests.append(request)
-        _Thread(target=request.deliver, args=(self.answers,), daemon=True).start()
-        last = self.end - self.request_wait
-        if last <= now:
-            return math.inf
-        return last if last <= now + interval + 5 else now + interval
-
-    def withdraw(self) -> None:
-        """Take the key out of the queue, and give up its grant. A proxy may hide that the requests were closed."""
-        try:
-            separator = "&" if "?" in self.path else "?"
-            answer = self.client._call(self.path + separator + "cancel=true", self.body, _WITHDRAW_TIMEOUT, self.key)
-            if "lease" in answer:  # a proxy has dropped the query
-                self.client._release(self.release_path, answer["lease"], _CALL_TIMEOUT)
-        except LockdError as e:
-            # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
-            if not e._is_retryable and not self.supersedes:
-                self.release_late_grant()
-
-    def release_late_grant(self):
-        """Release the locks if they were granted just when the caller gave up."""
-        time.sleep(_PLACE_TIMEOUT)
-        body = dict(self.body, wait="0ms")
-        for _ in range(len(self.client._nodes) + 1):
-            try:
-                grant = _Request(self.client, self.path, body, _CALL_TIMEOUT, self.key).send()
-                self.client._release(self.release_path, grant["lease"], _CALL_TIMEOUT)
-                return
-            except LockdError as e:
-                if e.code == "idempotency_mismatch":
-                    body = self.body  # the key has a grant, which the same request brings again
-                elif not e._is_retryable:
-                    return  # the key has no grant
+    def cancel(self) -> None:
+        self.timer.cancel()
+        for request in self.requests:
+            request.cancel()
 
 
 class _Request:
-    """One request to one node."""
+    """One request to one node. on_end gets it with the JSON object of the answer or a LockdError, in a later turn."""
 
-    def __init__(self, client, path, body, timeout, key="", busy_nodes=(), node=None):
+    def __init__(
+        self, client: Client, loop: _Loop, message: _Message, node: _Node, timeout: float,
+        on_end: "Callable[[_Request, Any], object]",
+    ) -> None:
         self.client = client
-        self.node = node or min(client._nodes, key=busy_nodes.count)
-        self.path = path
-        self.body = None if body is None else json.dumps(body)
+        self.loop = loop
+        self.connections = client._engine.runtime.connections
+        self.message = message
+        self.body = b"" if message.body is None else json.dumps(message.body).encode()
+        self.node = node
+        self.url = node.address
         self.timeout = timeout
-        self.headers = {"Content-Type": "application/json", "Connection": "close"}
-        if key:
-            self.headers["Idempotency-Key"] = key
-        if client._cluster.expected:
-            self.headers["Lockd-Cluster"] = client._cluster.expected
+        self.on_end = on_end
+        self.sent_at = _clock()
+        self.token = ""
         self.unreachable_nodes = []  # of the same DNS name
-        self.is_cancelled = False
         self.has_connected = False
-        self.url = self.node.address
-        if self.url.scheme == "https":
-            self.connection = http.client.HTTPSConnection(self.url.netloc, context=client._tls.context())
-        else:
-            self.connection = http.client.HTTPConnection(self.url.netloc)
-        if self.url.is_name:
-            # Only the socket is ours, so the Host header and the name that TLS checks stay those of the address.
-            self.connection._create_connection = self.connect_by_name
-        if self.url.authorization:
-            self.headers["Authorization"] = self.url.authorization  # an access token replaces it
+        self.has_timed_out = False
+        self.has_ended = False
+        self.connection = None
+        self.steps = self.exchange()
+        self.timer = None
+        self.step_timer = None
+        self.watched = None  # the socket in the loop's selector
 
-    def connect_by_name(self, host_and_port: tuple, timeout: float, source_address: object) -> socket.socket:
-        """Connect to the node, or else to another one of its name: a server may listen on IPv4 or IPv6 alone."""
+    def send(self) -> None:
+        self.timer = self.loop.call_at(self.sent_at + self.timeout, self.time_out, is_patient=True)
+        self.loop.callbacks.append(self.resume)
+
+    def exchange(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+        """Yield each event of the socket to wait for, or 0 for none, with the time after which it is too late."""
+        head = self.build_head()
+        context = self.client._tls.context() if self.url.scheme == "https" else None
+        nodes = (yield from self.locate()) if self.url.is_name else [self.node]
         failures = []
-        for node in self.client._locate(self.node, self.timeout):
+        for node in nodes:  # a server may listen on IPv4 or IPv6 alone
             if failures:
                 self.client._avoid(self.node)
             self.node = node
-            try:
-                return _connect(node, timeout)
-            except OSError as e:
-                failures.append("%s: %s" % (node.sockaddr[0], e))
-                self.unreachable_nodes.append(node)
-            if self.is_cancelled:
+            self.connection = self.connections.take(self.client, node, context, self.message)
+            if self.connection:
                 break
-        raise OSError(", ".join(failures))
-
-    def send(self):
-        """Return the JSON object of the answer, or raise a LockdError."""
-        token = self.client._read_token()
-        if token:
-            if self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
-                raise LockdError("%s gets no access token without https" % (self.url,), status=401)
-            self.headers["Authorization"] = "Bearer " + token
-        self.sent_at = _clock()
-        try:
-            self.connection.timeout = min(_CONNECT_TIMEOUT, self.timeout)
-            self.connection.connect()
-            self.connection.sock.settimeout(self.timeout)
-            if self.is_cancelled:
-                raise OSError("the request was cancelled")
-            self.has_connected = True
-            method = "GET" if self.body is None else "POST"
-            self.connection.request(method, self.url.path + self.path, self.body, self.headers)
-            response = self.connection.getresponse()
-            status, text = response.status, response.read()
-        except (OSError, ValueError, http.client.HTTPException) as e:
-            is_untrusted = re.search("self.signed|local issuer", getattr(e, "verify_message", ""))
-            advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
-            error = LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, e, advice))
+            try:
+                self.connection = _Connection(self.connections, self.client, node, context)
+                yield from self.connection.connect(_clock() + _CONNECT_TIMEOUT)
+            except OSError as e:
+                self.close_connection()
+                failures.append("%s: %s" % (node.sockaddr[0], e) if node.sockaddr else str(e))
+                self.unreachable_nodes.append(node)
+                continue
+            if context:
+                yield from self.connection.shake_hands(_clock() + _CALL_TIMEOUT)
+            break
         else:
-            self.check_cluster(status, response.getheader("Lockd-Cluster", ""))
-            answer = _parse_answer(text)
-            if status == 200 and answer or status == 204 and self.path.endswith(("?cancel=true", "&cancel=true")):
-                return answer
-            if not answer and re.search(b"HTTP request.*HTTPS", text):
-                answer = {"detail": "%s expects TLS: use an https:// address" % (self.url,)}
-            error = _error_of(status, answer)
-            if status == 401 and self.client._is_stale(token):
-                error._is_retryable = True
-        finally:
-            self.connection.close()
-        error._node = self.node
-        if error._is_retryable:
-            self.client._avoid(self.node)
-        raise error
+            raise OSError(", ".join(failures))
+        self.has_connected = True
+        yield from self.connection.write(head + self.body)
+        return (yield from self.connection.read_response())
 
-    def check_cluster(self, status: int, cluster: str) -> None:
-        """Raise LockdError, and skip the node, if its response may come from another cluster."""
+    def build_head(self) -> bytes:
+        host = self.url.netloc if self.url.netloc.isascii() else self.url.netloc.encode("idna").decode()
+        self.token = self.client._read_token()
+        if self.token and self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
+            raise LockdError("%s gets no access token without https" % (self.url,), status=401)
+        headers = {
+            "Host": host,
+            "Accept-Encoding": "identity",
+            "Authorization": "Bearer " + self.token if self.token else self.url.authorization,
+            "Content-Type": "application/json" if self.body else "",
+            "Content-Length": len(self.body),
+            "Idempotency-Key": self.message.key,
+            "Lockd-Cluster": self.client._cluster.expected,
+        }
+        lines = ["%s %s HTTP/1.1" % ("POST" if self.body else "GET", self.url.path + self.message.path)]
+        lines += ["%s: %s" % header for header in headers.items() if header[1]]
+        return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
+
+    def locate(self) -> "Generator[tuple[int, float], None, list[_Node]]":
+        """Return the nodes of the DNS name, in the order in which to connect. Raise OSError if it has none."""
+        lookup, is_known = self.client._look_up(self.url)
+        # Only the requests right after the start of a lookup wait for a slow resolver.
+        end = lookup.started_at + _DNS_PATIENCE if is_known else self.sent_at + self.timeout * 0.9
+        while not lookup.done.is_set() and _clock() < end:
+            yield 0, _clock() + max((_clock() - lookup.started_at) / 8, 0.001)
+        nodes = [node for node in self.client._nodes if node.address == self.url and node.sockaddr]
+        if not nodes:
+            raise OSError("resolve %s: %s" % (self.url.host, lookup.error))
+        return sorted(nodes, key=lambda node: node != self.node)
+
+    def resume(self, error: "Exception | None" = None) -> None:
+        if self.has_ended:
+            return
+        self.stop_waiting()
+        try:
+            event, end = self.steps.throw(error) if error else next(self.steps)
+            if event:
+                self.loop.selector.register(self.connection.sock, event, self.resume)
+                self.watched = self.connection.sock
+        except StopIteration as result:
+            self.handle_response(*result.value)
+        except Exception as e:
+            self.handle_failure(e)
+        else:
+            if end < math.inf:
+                error = socket.timeout("timed out") if event else None
+                self.step_timer = self.loop.call_at(end, lambda: self.resume(error), is_patient=bool(event))
+
+    def stop_waiting(self) -> None:
+        if self.watched:
+            self.loop.selector.unregister(self.watched)
+        if self.step_timer:
+            self.step_timer.cancel()
+        self.watched = self.step_timer = None
+
+    def time_out(self) -> None:
+        self.has_timed_out = True
+        self.note_silence()
+        self.handle_failure(socket.timeout("timed out"))
+
+    def note_silence(self) -> None:
+        """Move on from a node that has not responded. Idle connections may be as dead as that of the request."""
+        self.client._avoid(self.node)
+        self.connections.close_idle(self.client, self.message.is_from_holder)
+
+    def handle_failure(self, cause: Exception) -> None:
+        if isinstance(cause, LockdError):  # about the access token
+            self.end(cause)
+            return
+        is_untrusted = re.search("self.signed|local issuer", getattr(cause, "verify_message", ""))
+        if is_untrusted:
+            self.client._tls.forget_default()
+        advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
+        self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
+
+    def handle_response(self, response: http.client.HTTPResponse, text: bytes) -> None:
+        try:
+            answer = self.interpret(response.status, response.getheader("Lockd-Cluster", ""), text)
+        except Exception as e:  # JSON of an unexpected form
+            answer = LockdError("ask %s: the response is not from lockd: %r" % (self.node, e))
+        # Behind a balancer, another connection may reach the right cluster.
+        if not response.will_close and not getattr(answer, "_foreign_nodes", None):
+            self.connections.put(self.connection)
+            self.connection = None
+        self.end(answer)
+
+    def interpret(self, status: int, cluster: str, text: bytes) -> "dict | LockdError":
         error = self.client._cluster.check(self.node, status, cluster)
         if error:
-            error._node = self.node
             # A server that listens on IPv4 or IPv6 alone will never respond at the other address of its name.
             error._foreign_nodes = [self.node] + [n for n in self.unreachable_nodes if n.family != self.node.family]
+            return error
+        answer = _parse_answer(text)
+        if status == 200 and answer or status == 204 and self.message.path.endswith(("?cancel=true", "&cancel=true")):
+            return answer
+        if not answer and re.search(b"HTTP request.*HTTPS", text):
+            answer = {"detail": "%s expects TLS: use an https:// address" % (self.url,)}
+        error = _error_of(status, answer)
+        if status == 401 and self.client._is_stale(self.token):
+            error._is_retryable = True
+        return error
+
+    def end(self, answer: "dict | LockdError") -> None:
+        self.cancel()
+        if not _is_served(answer):
             self.client._avoid(self.node)
-            raise error
+        self.on_end(self, answer)
 
-    def deliver(self, answers):
-        """Send the request, and put the answer or the error into a queue."""
+    def cancel(self) -> None:
+        self.has_ended = True
+        self.timer.cancel()
+        self.stop_waiting()
+        self.close_connection()
+        self.steps.close()
+
+    def close_connection(self) -> None:
+        if self.connection:
+            self.connection.shut_down()
+            self.connection = None
+
+
+class _Connection:
+    """A socket that never blocks. Its generators yield as _Request.exchange does."""
+
+    def __init__(self, connections: "_Connections", client: Client, node: _Node, context: Any) -> None:
+        self.connections = connections
+        self.client = client
+        self.node = node
+        self.context = context  # for TLS, or None
+        self.idle_since = 0.0
+        self.sock = socket.socket(node.family or (socket.AF_INET6 if ":" in node.address.host else socket.AF_INET))
+        self.sock.setblocking(False)
+        connections.all.add(self)
+
+    def connect(self, end: float) -> "Iterator[tuple[int, float]]":
+        self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         try:
-            answers.put((self, self.send()))
-        except LockdError as e:
-            answers.put((self, e))
+            self.sock.connect(self.node.sockaddr or (self.node.address.host, self.node.address.port))
+        except (BlockingIOError, InterruptedError):
+            pass
+        yield selectors.EVENT_WRITE, end
+        code = self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if code:
+            raise OSError(code, os.strerror(code))
 
-    def cancel(self):
-        """End the request, which another thread has sent."""
-        self.is_cancelled = True
-        sock = self.connection.sock
-        if sock:
+    def shake_hands(self, end: float) -> "Iterator[tuple[int, float]]":
+        host = self.node.address.host
+        self.sock = self.context.wrap_socket(self.sock, server_hostname=host, do_handshake_on_connect=False)
+        yield from self.retry(self.sock.do_handshake, selectors.EVENT_READ, end)
+
+    def write(self, data: bytes) -> "Iterator[tuple[int, float]]":
+        while data:
+            data = data[(yield from self.retry(lambda: self.sock.send(data), selectors.EVENT_WRITE)):]
+
+    def read_response(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+        yield selectors.EVENT_READ, math.inf
+        data = b""
+        while len(data) < _MAX_RESPONSE_BYTES:
+            part = yield from self.retry(lambda: self.sock.recv(1 << 18), selectors.EVENT_READ)
+            data += part
+            parsed = _parse_response(data, is_complete=not part)
+            if parsed:
+                return parsed
+        raise OSError("the response is too large")
+
+    def retry(self, call: Callable, event: int, end: float = math.inf) -> "Generator[tuple[int, float], None, Any]":
+        """Return the result of a call of the socket, and wait whenever it would block."""
+        while True:
             try:
-                sock.shutdown(socket.SHUT_RDWR)
-            except OSError:
-                pass  # the connection has ended
+                return call()
+            except OSError as e:
+                awaited = self.awaited_event(e, event)
+                if not awaited:
+                    raise
+            yield awaited, end
+
+    def awaited_event(self, error: OSError, event: int) -> int:
+        """Return for what a call has to wait, or 0 if it has failed."""
+        if self.context:
+            import ssl  # which some builds of Python do not have
+
+            if isinstance(error, (ssl.SSLWantReadError, ssl.SSLWantWriteError)):
+                return selectors.EVENT_READ if isinstance(error, ssl.SSLWantReadError) else selectors.EVENT_WRITE
+        return event if isinstance(error, BlockingIOError) else 0
+
+    def is_usable(self) -> bool:
+        """Report whether the other side has neither closed the idle connection nor sent anything."""
+        try:
+            self.sock.recv(1)
+        except OSError as e:
+            return bool(self.awaited_event(e, selectors.EVENT_READ))
+        return False
+
+    def shut_down(self) -> None:
+        """Close the connection, even if a child process has inherited it."""
+        with contextlib.suppress(OSError):  # it has ended already
+            self.sock.shutdown(socket.SHUT_RDWR)
+        self.close()
+
+    def close(self) -> None:
+        self.connections.all.discard(self)
+        self.sock.close()
+
+
+class _Connections:
+    """The connections of a process. Its loops share them.
+
+    While a client holds locks, its last idle connection to a node is reserved for renewals and releases, because
+    waiters may have used up the files of the process.
+    """
+
+    def __init__(self) -> None:
+        self.all = set()
+        self.mutex = threading.Lock()  # guards idle
+        self.idle = []  # the one that was used last is at the end
+
+    def take(self, client: Client, node: _Node, context: Any, message: _Message) -> "_Connection | None":
+        reserved = 0 if message.is_from_holder or not client._held else 1
+        while not message.needs_new_connection:
+            with self.mutex:
+                fitting = [c for c in self.idle if c.client is client and c.node == node and c.context is context]
+                if len(fitting) <= reserved:
+                    break
+                connection = fitting[-1]
+                self.idle.remove(connection)
+            if _clock() - connection.idle_since < _IDLE_TIMEOUT and connection.is_usable():
+                return connection
+            connection.shut_down()
+        return None
+
+    def put(self, connection: _Connection) -> None:
+        connection.idle_since = _clock()
+        with self.mutex:
+            self.idle.append(connection)
+            is_old = connection.idle_since - self.idle[0].idle_since >= _IDLE_TIMEOUT
+            unwanted = [self.idle[0]] if is_old else self.unreserved()[:1] if len(self.idle) > _MAX_IDLE else []
+            self.remove(unwanted)
+
+    def close_idle(self, client: Client, includes_reserved: bool) -> None:
+        with self.mutex:
+            self.remove([c for c in (self.idle if includes_reserved else self.unreserved()) if c.client is client])
+
+    def unreserved(self) -> "list[_Connection]":
+        latest = {(connection.client, connection.node): connection for connection in self.idle}
+        return [c for c in self.idle if not c.client._held or latest[c.client, c.node] is not c]
+
+    def remove(self, connections: "list[_Connection]") -> None:
+        for connection in connections:
+            self.idle.remove(connection)
+            connection.shut_down()
 
 
 class _Condition(threading.Condition):
@@ -1421,6 +2725,13 @@ class _Condition(threading.Condition):
 
 class _Thread(threading.Thread):
     """A thread that runs none of the program's code, and so does no work under a lock."""
+
+    does_io = False  # it runs a _Loop that others wait for, so it must never wait itself
+
+
+def _is_io_thread() -> bool:
+    thread = threading.current_thread()
+    return isinstance(thread, _Thread) and thread.does_io
 
 
 def _start_thread(target, argument, kind=threading.Thread):
@@ -1445,15 +2756,66 @@ def _warn_of_uwsgi_without_threads() -> None:
         logging.getLogger("lockd").warning("start uWSGI with --enable-threads, or no lock is renewed between requests")
 
 
-def _connect(node: _Node, timeout: float) -> socket.socket:
-    sock = socket.socket(node.family, socket.SOCK_STREAM)
+def _is_served(answer: "dict | Exception") -> bool:
+    """Report whether a node has served or refused a request."""
+    return not (isinstance(answer, LockdError) and answer._is_retryable)
+
+
+def _pause_after(failures: int) -> float:
+    """Return a pause that grows with the failures in a row. Its random part keeps clients apart."""
+    return 0.05 * 2 ** min(failures, 5) * _random.uniform(0.5, 1)
+
+
+def _parse_response(data: bytes, is_complete: bool) -> "tuple[http.client.HTTPResponse, bytes] | None":
+    """Return a response with its body, or None if more data must come. is_complete says that none will."""
+    if not is_complete and b"\r\n\r\n" not in data:
+        return None
+    response = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda mode: io.BytesIO(data)))
+    response.begin()
+    has_ended = data.endswith(b"\r\n\r\n") if response.chunked else response.length is not None
     try:
-        sock.settimeout(timeout)
-        sock.connect(node.sockaddr)
-    except BaseException:
-        sock.close()
-        raise
-    return sock
+        return (response, response.read()) if is_complete or has_ended else None
+    except http.client.IncompleteRead:
+        if is_complete:
+            raise
+        return None
+
+
+def _keepalive_results(answer: "dict | LockdError", count: int) -> "list[dict]":
+    """Return the result for each of count leases, or none if the keepalive has failed as a whole."""
+    results = answer.get("results") if isinstance(answer, dict) else None
+    is_valid = isinstance(results, list) and len(results) == count and all(isinstance(r, dict) for r in results)
+    return results if is_valid else []
+
+
+def _tokens_of(grant: dict) -> "list[int]":
+    return [granted["token"] for granted in grant.get("grants", [grant])]
+
+
+def _release_messages(
+    names: "list[tuple[str, str]]", tokens: "list[int]", lease: str, lock_delay: float
+) -> "list[_Message]":
+    """Return the requests of a release. Without the tokens, a late copy could end a newer grant."""
+    def message(path: str, namespace: str, **body: object) -> _Message:
+        # With the key, a retry succeeds if the first request did.
+        return _Message(path, dict(body, lease=lease), uuid.uuid4().hex, namespace, is_from_holder=True)
+
+    delay = {"lock_delay": _format_duration(lock_delay + 0.001)} if lock_delay > 0 else {}
+    grants = [(namespace, lock, token) for (namespace, lock), token in zip(names, tokens)]
+    if delay or _fits_in_path(names):  # only the route for one lock has a lock-delay
+        return [message(_route(space, lock, "/release"), space, token=token, **delay) for space, lock, token in grants]
+    locks = [{"namespace": namespace, "lock": lock, "token": token} for namespace, lock, token in grants]
+    return [message("/v1/multilock/release", names[0][0], locks=locks)]
+
+
+def _is_with_next(frame: Any) -> bool:
+    """Report whether the result of the call in frame goes straight into a with statement."""
+    code = frame.f_code.co_code if frame else b""
+    for position in range(frame.f_lasti + 2 if frame else 0, len(code), 2):
+        name = opcode.opname[code[position]]
+        if name not in ("CACHE", "COPY", "EXTENDED_ARG"):
+            return name in ("SETUP_WITH", "BEFORE_WITH", "LOAD_SPECIAL")
+    return False
 
 
 def _with_failures(error: LockdError, failures: "dict[_Node, LockdError]") -> LockdError:
@@ -1533,6 +2895,16 @@ def _path_from_environment(variable: str) -> str:
     return path if os.path.exists(path) else _clean(path)
 
 
+def _path_setting(path: "str | os.PathLike | None", argument: str, variable: str) -> "tuple[str, str]":
+    """Return the path in an argument, or else in a variable, and the name of whichever it is."""
+    return (_path_from_environment(variable), variable) if path is None else (os.fspath(path), argument)
+
+
+def _is_switched_on(variable: str) -> bool:
+    """Read a variable for a setting that is always safe, so an unknown value counts as true."""
+    return _clean(os.environ.get(variable, "")).lower() not in ("", "0", "false")
+
+
 def _parse_token(text: str, source: str) -> str:
     """Return the token in a variable or a file, or "" if it is blank."""
     token = _clean(re.sub(r"(?i)^bearer\s+", "", _clean(text)))
@@ -1608,16 +2980,16 @@ def _is_name(host: str) -> bool:
     return False
 
 
-def _create_ssl_context(authority, certificate, key):
+def _create_ssl_context(authority, certificate, key, sources):
     """Return the context that the environment asks for, or None for the default."""
     if not authority and not certificate:
         return None
     import ssl  # which some builds of Python do not have
 
-    with _blaming("LOCKD_CACERT"):
+    with _blaming(sources[0]):
         context = ssl.create_default_context(cafile=authority or None)
     if certificate:
-        with _blaming("LOCKD_CLIENT_CERT or LOCKD_CLIENT_KEY"):
+        with _blaming(" or ".join(sources[1:])):
             context.load_cert_chain(certificate, key or None)
     return context
 
@@ -1636,10 +3008,19 @@ def _lock_path(namespace: str, lock: str) -> str:
     return "/v1/namespaces/%s/locks/%s" % (urllib.parse.quote(namespace, safe=""), urllib.parse.quote(lock, safe=""))
 
 
-def _action_path(path: str, action: str) -> str:
-    """Append an action such as "release" to a path that ends with a slash, or with a slash and a query."""
-    directory, mark, query = path.partition("?")
-    return directory + action + mark + query
+def _fits_in_path(names: "list[tuple[str, str]]") -> bool:
+    return len(names) == 1 and not _UNSAFE_IN_PATH.search(names[0][1])
+
+
+def _route(namespace: str, lock: str, action: str) -> str:
+    """Return the path of a lock with an action such as "/release". A name that proxies may change is in the query."""
+    if _UNSAFE_IN_PATH.search(lock):
+        return _lock_path(namespace, "-") + action + "?lock=" + urllib.parse.quote(lock, safe="")
+    return _lock_path(namespace, lock) + action
+
+
+def _with_query(path: str, parameters: "list[str]") -> str:
+    return path + ("&" if "?" in path else "?") + "&".join(parameters) if parameters else path
 
 
 def _parse_name(name):
@@ -1658,6 +3039,16 @@ def _parse_name(name):
 def _check_seconds(argument: str, value: object) -> None:
     if not isinstance(value, numbers.Real):
         raise TypeError("%s must be a number of seconds, not %s" % (argument, type(value).__name__))
+    if value != value:
+        raise ValueError("%s must be a number of seconds, not NaN" % argument)
+
+
+def _metadata_terms(metadata: "Mapping[str, str] | None") -> "dict[str, Any]":
+    if metadata is None:
+        return {}
+    if not isinstance(metadata, Mapping) or not all(isinstance(text, str) for text in [*metadata, *metadata.values()]):
+        raise TypeError('metadata must be a dict of str, such as {"address": "10.0.0.7:9000"}')
+    return {"metadata": dict(metadata)}  # a copy, because retries must have the same body
 
 
 def _slot_terms(shared: bool, limit: "int | None", slots: bool, pool: "Sequence[str] | None") -> "dict[str, Any]":
@@ -1725,7 +3116,9 @@ _clients = weakref.WeakSet()
 
 
 def _leave_locks_to_parent():
-    """Forget the locks in a child process after a fork."""
+    """Forget the locks and the connections in a child process after a fork."""
+    while _runtimes:
+        _runtimes.popitem()[1].close()
     for client in list(_clients):
         client._leave_locks_to_parent()
 

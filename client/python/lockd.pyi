@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 import threading
-from typing import Any, Callable, Iterable, Sequence, TypeVar
+from typing import Any, Callable, ContextManager, Iterable, Iterator, Mapping, Sequence, TypeVar
 
 __all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__: str
@@ -50,6 +51,14 @@ class Client:
         ttl: float = ...,
         ssl_context: ssl.SSLContext | None = ...,
         cluster_id: str | None = ...,
+        *,
+        token: str | None = ...,
+        token_file: str | os.PathLike[str] | None = ...,
+        ca_file: str | os.PathLike[str] | None = ...,
+        cert_file: str | os.PathLike[str] | None = ...,
+        key_file: str | os.PathLike[str] | None = ...,
+        shuffle: bool | None = ...,
+        local_queue: bool = ...,
     ) -> None:
         ...
 
@@ -70,6 +79,10 @@ class Client:
         slots: bool = ...,
         pool: Sequence[str] | None = ...,
         supersede: bool = ...,
+        ttl: float | None = ...,
+        owner: str | None = ...,
+        metadata: Mapping[str, str] | None = ...,
+        hold: float = ...,
     ) -> Lock:
         ...
 
@@ -85,33 +98,32 @@ class Client:
         slots: bool = ...,
         pool: Sequence[str] | None = ...,
         supersede: bool = ...,
+        ttl: float | None = ...,
+        owner: str | None = ...,
+        metadata: Mapping[str, str] | None = ...,
+        hold: float = ...,
     ) -> Mutex:
         ...
 
     def state(self, name: str) -> dict[str, Any]:
         ...
 
+    def watch(self, name: str) -> Iterator[dict[str, Any]]:
+        ...
+
     def lead(
-        self, name: str, fn: Callable[[Lock], object], *, on_lost: Callable[[Lock], object] | None = ...
+        self,
+        name: str,
+        fn: Callable[[Lock], object],
+        *,
+        on_lost: Callable[[Lock], object] | None = ...,
+        ttl: float | None = ...,
+        owner: str | None = ...,
+        metadata: Mapping[str, str] | None = ...,
     ) -> None:
         ...
 
     def close(self) -> None:
-        ...
-
-    def _lock(
-        self,
-        names: Sequence[str],
-        wait: float | None,
-        shared: bool,
-        limit: int | None,
-        permits: int | None,
-        on_lost: Callable[[Lock], object] | None,
-        cancellation: _Cancellation,
-        slots: bool = ...,
-        pool: Sequence[str] | None = ...,
-        supersede: bool = ...,
-    ) -> Lock:
         ...
 
 
@@ -123,16 +135,7 @@ class Lock:
     resource: str | None
     resources: list[str]
 
-    def __init__(
-        self,
-        client: Client,
-        description: str,
-        path: str,
-        body: dict[str, Any],
-        wait: float | None,
-        on_lost: Callable[[Lock], object] | None,
-        cancellation: _Cancellation | None = ...,
-    ) -> None:
+    def __init__(self, client: Client, want: _Want, on_lost: object, is_for_block: bool) -> None:
         ...
 
     def __enter__(self) -> Lock:
@@ -173,14 +176,89 @@ class Mutex:
         ...
 
 
-class _Cancellation:
-    def __init__(self) -> None:
+class _Want:
+    description: str
+    wait: float
+
+    def __init__(
+        self,
+        client: Client,
+        names: Sequence[str],
+        *,
+        wait: float | None = ...,
+        shared: bool = ...,
+        limit: int | None = ...,
+        permits: int | None = ...,
+        slots: bool = ...,
+        pool: Sequence[str] | None = ...,
+        supersede: bool = ...,
+        ttl: float | None = ...,
+        owner: str | None = ...,
+        metadata: Mapping[str, str] | None = ...,
+        hold: float = ...,
+    ) -> None:
         ...
 
-    def cancel(self) -> None:
+
+class _CallerJob:
+    def __init__(self, client: Client, on_done: Callable[[Any], object]) -> None:
         ...
 
-    def join(self) -> None:
+    def submit(self) -> None:
+        ...
+
+    def interrupt(self, on_settled: Callable[[], object] = ...) -> None:
+        ...
+
+    def close(self) -> None:
+        ...
+
+
+class _Read(_CallerJob):
+    def __init__(self, client: Client, name: str, index: int | None, on_done: Callable[[Any], object]) -> None:
+        ...
+
+
+class _Wait(_CallerJob):
+    def __init__(
+        self, client: Client, want: _Want, wait: float, user: Callable[[], object], on_done: Callable[[Any], object]
+    ) -> None:
+        ...
+
+
+class _Grant:
+    tokens: list[int]
+    slots: list[int]
+    resources: list[str]
+
+    def __init__(
+        self, client: Client, want: _Want, sent_at: float, grant: dict[str, Any], user: Callable[[], object]
+    ) -> None:
+        ...
+
+    @property
+    def lost(self) -> bool:
+        ...
+
+    def check(self) -> None:
+        ...
+
+    def begin_release(self, on_done: Callable[[Exception | None], object]) -> None:
+        ...
+
+    def notify_of_loss(self, on_lost: Callable[[_Grant], object], is_brief: bool = ...) -> None:
+        ...
+
+
+class _Terms:
+    def __init__(self, name: str) -> None:
+        ...
+
+    @property
+    def pause(self) -> float:
+        ...
+
+    def timing(self) -> ContextManager[None]:
         ...
 
 

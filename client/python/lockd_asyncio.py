@@ -26,14 +26,16 @@ import os
 import sys
 import threading
 import weakref
-from typing import TYPE_CHECKING, Any, AsyncContextManager, Awaitable, Callable, Iterable, Sequence, TypeVar
+from typing import (
+    TYPE_CHECKING, Any, AsyncContextManager, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence, TypeVar,
+)
 
 import lockd
 
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_ClusterCheck"):
+if not hasattr(lockd, "_Wait"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -42,7 +44,7 @@ if not hasattr(lockd, "_ClusterCheck"):
 
 from lockd import ClientClosed, LockdError, LockHeld, LockLost, Superseded
 
-__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded"]
+__all__ = ["Client", "ClientClosed", "HeldLock", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded"]
 
 _T = TypeVar("_T")
 _log = logging.getLogger("lockd")
@@ -66,10 +68,21 @@ class Client:
         ttl: float = 30,
         ssl_context: ssl.SSLContext | None = None,
         cluster_id: str | None = None,
+        *,
+        token: str | None = None,
+        token_file: str | os.PathLike[str] | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        cert_file: str | os.PathLike[str] | None = None,
+        key_file: str | os.PathLike[str] | None = None,
+        shuffle: bool | None = None,
+        local_queue: bool = True,
     ) -> None:
-        self._blocking = lockd.Client(addrs, owner, ttl, ssl_context, cluster_id)
+        self._blocking = lockd.Client(
+            addrs, owner, ttl, ssl_context, cluster_id, token=token, token_file=token_file, ca_file=ca_file,
+            cert_file=cert_file, key_file=key_file, shuffle=shuffle, local_queue=local_queue,
+        )
         self._mutex = threading.Lock()  # guards the fields below
-        self._blocks: set[_Block] = set()  # whose workers are running
+        self._blocks: set[_Block] = set()  # that wait, or have a lock
         self._is_closed = False
 
     async def __aenter__(self) -> Client:
@@ -88,6 +101,10 @@ class Client:
         slots: bool = False,
         pool: Sequence[str] | None = None,
         supersede: bool = False,
+        ttl: float | None = None,
+        owner: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        hold: float = 0,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -97,24 +114,73 @@ class Client:
         The statement never completes before the release, which delays a cancellation by about 10 seconds if no node
         responds.
         """
-        return _Block(self, names, wait, shared, limit, permits, slots, pool, supersede)
+        return _Block(self, functools.partial(
+            lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
+            pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+        ))
+
+    async def acquire(
+        self,
+        *names: str,
+        wait: float | None = None,
+        shared: bool = False,
+        limit: int | None = None,
+        permits: int | None = None,
+        slots: bool = False,
+        pool: Sequence[str] | None = None,
+        supersede: bool = False,
+        ttl: float | None = None,
+        owner: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        hold: float = 0,
+        on_lost: Callable[[HeldLock], object] | None = None,
+    ) -> HeldLock:
+        """Return a lock that is held until its release, or until the client is closed.
+
+        A loss cancels no task. on_lost is then called in this event loop. The other arguments are those of lock.
+        """
+        block = _Block(self, functools.partial(
+            lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
+            pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+        ))
+        return await block.acquire(on_lost)
 
     async def state(self, name: str) -> dict[str, Any]:
         """Return the state of a lock, with "held", "holders" and more. See lockd.Client.state."""
-        self._check_open()
-        return await _run_in_thread(lambda: self._blocking.state(name))
+        return await self._read(name, None)
 
-    async def lead(self, name: str, fn: Callable[[Lock], Awaitable[object]]) -> None:
+    async def watch(self, name: str) -> AsyncIterator[dict[str, Any]]:
+        """Yield the state of a lock, and again after each change. See lockd.Client.watch."""
+        index = -1
+        while True:
+            state = await self._read(name, index)
+            if state["index"] != index:  # without a change, the node responds at the end of the wait
+                index = state["index"]
+                yield state
+
+    async def lead(
+        self,
+        name: str,
+        fn: Callable[[Lock], Awaitable[object]],
+        *,
+        ttl: float | None = None,
+        owner: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+    ) -> None:
         """Await fn(lock) whenever this client is the leader, that is, while it holds the lock.
 
         If the leadership is lost, fn is cancelled. After that, or after fn has returned, the client joins the queue
         again. An exception from fn ends the call, unless the lock was lost. lead returns when the client is closed.
+        If fn keeps returning immediately, lead logs a warning, and pauses for a second between terms. Followers see
+        metadata, such as the leader's address, with watch.
         """
         self._check_open()
+        want, terms = lockd._Want(self._blocking, [name], ttl=ttl, owner=owner, metadata=metadata), lockd._Terms(name)
         while not self._is_closed:
+            await asyncio.sleep(terms.pause)
             # In a task of its own, so that a loss never cancels this one. Before Python 3.11, the caller's cancellation
             # could be mistaken for that, and this loop would continue.
-            term = asyncio.ensure_future(self._lead_once(name, fn))
+            term = asyncio.ensure_future(self._lead_once(want, fn, terms))
             cancelled = None
             while not term.done():
                 try:
@@ -134,14 +200,14 @@ class Client:
         """
         with self._mutex:
             self._is_closed = True
-            blocks = [block for block in self._blocks if block.pid == os.getpid()]  # a fork copies no workers
+            blocks = [block for block in self._blocks if block.pid == os.getpid()]  # the others are the parent's
         for block in blocks:
             block.close()
 
         def finish() -> None:
             # Closing the blocking client releases its locks, which must not happen while a block is still running.
             for block in blocks:
-                block.worker_done.wait()
+                block.is_over.wait()
             self._blocking.close()
 
         closed = _run_in_thread(finish)
@@ -150,11 +216,24 @@ class Client:
         else:
             await closed
 
-    async def _lead_once(self, name: str, fn: Callable[[Lock], Awaitable[object]]) -> None:
-        block = _Block(self, [name])
+    async def _read(self, name: str, index: int | None) -> dict[str, Any]:
+        self._check_open()
+        outcome = _Outcome()
+        read = lockd._Read(self._blocking, name, index, outcome.set)
+        try:
+            read.submit()
+            state: dict[str, Any] = await outcome.get()
+        except asyncio.CancelledError:
+            read.interrupt()
+            raise
+        return state
+
+    async def _lead_once(self, want: lockd._Want, fn: Callable[[Lock], Awaitable[object]], terms: lockd._Terms) -> None:
+        block = _Block(self, lambda: want)
         try:
             async with block as lock:
-                await fn(lock)
+                with terms.timing():
+                    await fn(lock)
         except ClientClosed:
             if not self._is_closed:  # it comes from another client that fn uses
                 raise
@@ -162,16 +241,15 @@ class Client:
             if not isinstance(block.error, LockLost):
                 raise
             if not isinstance(e, LockLost):
-                _log.warning("lead %s: the function failed after the lock was lost", name, exc_info=True)
+                _log.warning("lead %s: the function failed after the lock was lost", want.description, exc_info=True)
 
     def _check_open(self) -> None:
         if self._is_closed:
             raise ClientClosed("the client is closed")
 
-    def _start(self, block: _Block) -> None:
+    def _add(self, block: _Block) -> None:
         with self._mutex:
             self._check_open()
-            block.start_worker()
             self._blocks.add(block)
 
     def _forget(self, block: _Block) -> None:
@@ -186,13 +264,13 @@ class Lock:
     order of their names. slot, slots, resource and resources are those of lockd.Lock.
     """
 
-    def __init__(self, lock: lockd.Lock) -> None:
+    def __init__(self, lock: lockd._Grant) -> None:
         self._lock = lock
-        self.token: int = lock.token
+        self.token: int = lock.tokens[0]
         self.tokens: list[int] = lock.tokens
-        self.slot: int | None = lock.slot
+        self.slot: int | None = next(iter(lock.slots), None)
         self.slots: list[int] = lock.slots
-        self.resource: str | None = lock.resource
+        self.resource: str | None = next(iter(lock.resources), None)
         self.resources: list[str] = lock.resources
 
     @property
@@ -205,40 +283,72 @@ class Lock:
         self._lock.check()
 
 
-class _Block:
-    """One async with statement.
+class HeldLock(Lock):
+    """A lock from Client.acquire."""
 
-    A worker thread acquires the lock, waits until the task leaves, and releases the lock. The task only has to signal
-    that it is leaving, which takes no await, so no cancellation can get between a grant and its release. A pool of
-    threads would be cheaper, but waiters could fill it and keep the holder from releasing.
+    async def release(self) -> None:
+        """Release the lock, and raise as lockd.Lock.release does. A cancellation takes effect afterwards."""
+        outcome = _Outcome()
+        self._lock.begin_release(outcome.set)
+        await outcome.wait_despite_cancellation()
+        await outcome.get()
+
+
+class _Outcome:
+    """Carries a result or an exception from a thread of lockd.py to the running event loop."""
+
+    def __init__(self, on_closed_loop: Callable[[], None] = lambda: None) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._on_closed_loop = on_closed_loop
+        self._is_set = asyncio.Event()
+        self._value: Any = None
+
+    def set(self, value: object = None) -> None:
+        self._value = value
+        try:
+            self._loop.call_soon_threadsafe(self._is_set.set)
+        except RuntimeError:  # the loop is closed, so the task will never run again
+            self._on_closed_loop()
+
+    async def wait(self) -> None:
+        await self._is_set.wait()
+
+    async def get(self) -> Any:
+        await self.wait()
+        if isinstance(self._value, Exception):
+            raise self._value
+        return self._value
+
+    async def wait_despite_cancellation(self) -> None:
+        """Postpone a cancellation until the outcome is set. Otherwise the program could exit during a release."""
+        cancelled = None
+        # The loop has stopped if the garbage collector is closing an abandoned task.
+        while self._loop.is_running() and not self._is_set.is_set():
+            try:
+                await self._is_set.wait()
+            except asyncio.CancelledError as e:
+                cancelled = e
+        if cancelled:
+            raise cancelled
+
+
+class _Block:
+    """One async with statement, or the wait of one acquire.
+
+    The threads of lockd.py acquire, renew and release the lock. The task only has to signal that it is leaving, which
+    takes no await, so no cancellation can get between a grant and its release.
     """
 
     task: asyncio.Task[Any]
 
-    def __init__(
-        self,
-        client: Client,
-        names: Sequence[str],
-        wait: float | None = None,
-        shared: bool = False,
-        limit: int | None = None,
-        permits: int | None = None,
-        slots: bool = False,
-        pool: Sequence[str] | None = None,
-        supersede: bool = False,
-    ) -> None:
+    def __init__(self, client: Client, make_want: Callable[[], lockd._Want]) -> None:
         self._client = client
-        self._names = names
-        self._acquire = functools.partial(
-            client._blocking._lock, names, wait, shared, limit, permits, slots=slots, pool=pool, supersede=supersede
-        )
-        self._cancellation = lockd._Cancellation()
-        self._leaving = threading.Event()
-        self.worker_done = threading.Event()
+        self._make_want = make_want
+        self.is_over = threading.Event()  # it neither waits nor has a lock
         self.pid = os.getpid()
-        # The worker writes these before it notifies the task.
-        self._lock: lockd.Lock | None = None
-        self.error: Exception | None = None  # of the acquisition or the release
+        self.error: Exception | None = None  # of the release
+        self._leaving = threading.Lock()  # is taken by whoever begins to leave
+        self._grant: lockd._Grant | None = None  # once the task uses it
         # Only the loop uses these.
         self._is_used = False
         self._is_inside = False
@@ -253,6 +363,27 @@ class _Block:
         """Python calls __enter__ only if this method exists too."""
 
     async def __aenter__(self) -> Lock:
+        loop = asyncio.get_running_loop()
+        interrupt = functools.partial(self._interrupt, _PAUSE_AFTER_LOSS)
+        # A closed loop never runs the rest of the block, so its lock is not renewed.
+        grant = await self._take(lambda: not loop.is_closed(), lambda _: self._call_in_loop(interrupt))
+        self._earlier_cancellations = _count_cancellations(self.task)
+        self._is_inside = True
+        return Lock(grant)
+
+    async def acquire(self, on_lost: Callable[[HeldLock], object] | None) -> HeldLock:
+        locks: list[HeldLock] = []
+
+        def report_loss() -> None:
+            if on_lost and locks:  # otherwise this call has raised
+                on_lost(locks[0])
+
+        locks.append(HeldLock(await self._take(lambda: True, lambda _: self._call_in_loop(report_loss))))
+        self._leaving.acquire(blocking=False)  # from here on, the lock belongs to the caller
+        self._finish(None)
+        return locks[0]
+
+    async def _take(self, user: Callable[[], bool], on_lost: Callable[[lockd._Grant], None]) -> lockd._Grant:
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a lock can only be taken in a task")
@@ -260,21 +391,23 @@ class _Block:
             raise RuntimeError("call client.lock() again for each async with statement")
         self._is_used = True
         self.task, self._loop = task, task.get_loop()
-        self._wait_over, self._finished = asyncio.Event(), asyncio.Event()
-        self._client._start(self)
+        want = self._make_want()
+        self._description = want.description
+        granted, self._finished = _Outcome(self._begin_leaving), _Outcome()
+        self._wait = lockd._Wait(self._client._blocking, want, want.wait, user, granted.set)
+        self._client._add(self)
         try:
-            await self._wait_over.wait()
+            self._wait.submit()
+            await granted.wait()
             self._client._check_open()
-            if self._lock is None:
-                assert self.error
-                raise self.error
-            self._lock.check()  # the loop may have been blocked since the grant
+            grant: lockd._Grant = await granted.get()
+            grant.notify_of_loss(on_lost, is_brief=True)
+            grant.check()  # the loop may have been blocked since the grant
         except BaseException:
             await self._leave()
             raise
-        self._earlier_cancellations = _count_cancellations(task)
-        self._is_inside = True
-        return Lock(self._lock)
+        self._grant = grant
+        return grant
 
     async def __aexit__(self, exc_type: object, error: BaseException | None, traceback: object) -> None:
         self._is_inside = False
@@ -284,36 +417,34 @@ class _Block:
             _uncancel(self.task)
         # If others have cancelled the task too, such as a timeout or an outer lock, they expect the CancelledError.
         is_only_canceller = self._own_cancellations and _count_cancellations(self.task) <= self._earlier_cancellations
-        await self._leave()
+        try:
+            await self._leave()
+        finally:
+            if self.error and not isinstance(self.error, LockLost):
+                _log.warning("%s", self.error)  # the work was done under the lock, and the lease expires by itself
+                self.error = None
         if self._own_cancellations and not self.error:
-            self.error = LockLost(f"{', '.join(self._names)}: the client was closed")
+            self.error = LockLost(f"{self._description}: the client was closed")
         if self.error and (error is None or is_only_canceller and isinstance(error, asyncio.CancelledError)):
             raise self.error from error
 
-    def start_worker(self) -> None:
-        _starter().start(self._hold, self._finish)
-
     def close(self) -> None:
         """Cancel the wait or the block. Any thread may call this."""
-        self._cancellation.cancel()
+        self._wait.close()
         self._call_in_loop(functools.partial(self._interrupt, _PAUSE_AFTER_CLOSE))
 
     async def _leave(self) -> None:
-        """Have the worker stop waiting or release the lock, and wait for it.
+        """Stop waiting or release the lock, and wait for that."""
+        self._begin_leaving()
+        await self._finished.wait_despite_cancellation()
 
-        Cancellation is postponed until then. Otherwise the program could exit in the middle of the release.
-        """
-        self._cancellation.cancel()
-        self._leaving.set()
-        cancelled = None
-        # The loop has stopped if the garbage collector is closing an abandoned task.
-        while self._loop.is_running() and not self._finished.is_set():
-            try:
-                await self._finished.wait()
-            except asyncio.CancelledError as e:
-                cancelled = e
-        if cancelled:
-            raise cancelled
+    def _begin_leaving(self) -> None:
+        if not self._leaving.acquire(blocking=False):
+            return
+        if self._grant:
+            self._grant.begin_release(self._finish)
+        else:
+            self._wait.interrupt(lambda: self._finish(None))
 
     def _interrupt(self, pause: float) -> None:
         """Cancel the block now, and again after each pause, in which its clean-up can await.
@@ -330,47 +461,23 @@ class _Block:
         self._own_cancellations += 1
         _cancel(self.task)
         if self.task.done():
-            _log.warning("lock %s: the block cannot be cancelled, because its task has ended", ", ".join(self._names))
+            _log.warning("lock %s: the block cannot be cancelled, because its task has ended", self._description)
             return
         if self._own_cancellations == 2:
-            _log.warning("lock %s: the block is still running after its cancellation", ", ".join(self._names))
+            _log.warning("lock %s: the block is still running after its cancellation", self._description)
         self._next_cancellation = self._loop.call_later(self._pause, self._cancel_task)
-
-    def _hold(self) -> None:
-        """Acquire, hold and release the lock. This is the worker."""
-        try:
-            interrupt = functools.partial(self._interrupt, _PAUSE_AFTER_LOSS)
-            self._lock = self._acquire(lambda _: self._call_in_loop(interrupt), self._cancellation)
-            self._call_in_loop(self._wait_over.set)
-            self._leaving.wait()
-            _release(self._lock)
-        except Exception as e:
-            self._finish(e)
-        else:
-            self._finish(None)
 
     def _finish(self, error: Exception | None) -> None:
         self.error = error
         self._client._forget(self)
-        self._call_in_loop(self._finished.set)
-        self._call_in_loop(self._wait_over.set)
-        self.worker_done.set()
+        self._finished.set()
+        self.is_over.set()
 
     def _call_in_loop(self, callback: Callable[[], None]) -> None:
         try:
             self._loop.call_soon_threadsafe(callback)
         except RuntimeError:  # the loop is closed, so the task will never run again
-            self._leaving.set()
-
-
-def _release(lock: lockd.Lock) -> None:
-    """Release a lock, and raise LockLost if it was not held to the end."""
-    try:
-        lock.release()
-    except LockLost:
-        raise
-    except LockdError as e:  # the work was done under the lock, and the lease expires by itself
-        _log.warning("%s", e)
+            self._begin_leaving()
 
 
 def _run_in_thread(call: Callable[[], _T]) -> asyncio.Future[_T]:
@@ -384,49 +491,8 @@ def _run_in_thread(call: Callable[[], _T]) -> asyncio.Future[_T]:
         except Exception as e:
             future.set_exception(e)
 
-    _starter().start(run, future.set_exception)
+    lockd._Thread(target=run, daemon=True).start()
     return asyncio.wrap_future(future)
-
-
-class _Starter:
-    """Starts threads on behalf of event loops.
-
-    Thread.start waits until the new thread runs. If a loop did that for a few hundred tasks in a row, it would be
-    blocked for seconds on a busy machine. This way it waits only for the starter's thread, which exits when it is idle.
-    """
-
-    def __init__(self) -> None:
-        self._mutex = threading.Lock()
-        self._pending: list[tuple[Callable[[], None], Callable[[Exception], None]]] = []
-        self._is_running = False
-
-    def start(self, target: Callable[[], None], on_failure: Callable[[Exception], None]) -> None:
-        """Run target in a new thread. If the system allows no more threads, raise or call on_failure."""
-        with self._mutex:
-            if not self._is_running:
-                lockd._Thread(target=self._run, daemon=True).start()
-                self._is_running = True
-            self._pending.append((target, on_failure))
-
-    def _run(self) -> None:
-        while True:
-            with self._mutex:
-                batch, self._pending = self._pending, []
-                if not batch:
-                    self._is_running = False
-                    return
-            for target, on_failure in batch:
-                try:
-                    lockd._Thread(target=target, daemon=True).start()
-                except RuntimeError as e:
-                    on_failure(e)
-
-
-_starters: dict[int, _Starter] = {}  # by pid: a fork copies no threads, and in uWSGI it runs no hooks
-
-
-def _starter() -> _Starter:
-    return _starters.setdefault(os.getpid(), _Starter())
 
 
 if sys.version_info >= (3, 11):

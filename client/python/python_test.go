@@ -88,7 +88,7 @@ with lockd.Client(owner="alice").lock("held/a b/ü"):
 `)
 		alice.want("has it")
 		n.start(t, `
-lockd._ALONE_INTERVAL = 0.1  # a wait of a second has several requests
+lockd._HEDGE_DELAY = 0.1  # a wait of a second has several requests
 for wait in 0, 1:
     start = time.monotonic()
     try:
@@ -222,10 +222,10 @@ func TestWaitingInOrder(t *testing.T) {
 	var waiting []*program
 	for i := range 3 {
 		waiting = append(waiting, n.start(t, fmt.Sprintf(`
-lockd._MAX_REQUEST_WAIT, lockd._REPEAT_INTERVAL, lockd._ALONE_INTERVAL = 6, 1.5, 0.75
+lockd._MAX_REQUEST_WAIT = 2
 send = lockd._Request.send
 def send_and_tell(request):
-    say(request.path)
+    say(request.message.path)
     return send(request)
 lockd._Request.send = send_and_tell
 with lockd.Client().lock("jobs/nightly"), open("%s", "a") as f:

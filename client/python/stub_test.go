@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 )
 
@@ -16,11 +17,14 @@ func TestStubMatchesModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "/usr/bin/stubtest", "lockd") // from Debian's mypy
+	cmd := exec.CommandContext(t.Context(), "/usr/bin/stubtest", "--concise", "lockd") // from Debian's mypy
 	// mypy writes its cache into the working directory.
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(os.Environ(), "MYPYPATH="+source, "PYTHONPATH="+source, "PYTHONDONTWRITEBYTECODE=1")
-	if output, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, output)
+	output, err := cmd.CombinedOutput()
+	// Of a private class, the stub has only what lockd_asyncio uses.
+	omitted := regexp.MustCompile(`(?m)^lockd\._\w+\.\w+ is not present in stub\n`)
+	if rest := omitted.ReplaceAll(output, nil); len(rest) > 0 || err != nil && len(output) == 0 {
+		t.Errorf("%v\n%s", err, rest)
 	}
 }

@@ -25,7 +25,7 @@ holder.release()
 say(newer.result(), client.state(name)["held"])
 `, []string{`Superseded superseded True lock deploys/a//../b?&=: superseded by "newer"`, "deployed False"}},
 		{"a cancelled wait is withdrawn", `
-lockd._Request.cancel = lambda self: None  # as behind a proxy that keeps its connections open
+lockd._Connection.shut_down = lambda self: None  # as behind a proxy that keeps its connections open
 name, other = "deploys/a/b", lockd.Client()
 client.lock(name)
 waiting = start(other.lock, name, supersede=True)
@@ -48,14 +48,16 @@ func TestSupersedeSendsOnlyRememberedKey(t *testing.T) {
 	startNode(t).runScripts(t, `
 keys = []
 lockd._clock = lambda: 10 * len(keys) + time.monotonic()
+lockd._MAX_TURN, lockd._pause_after = float("inf"), lambda failures: 0
 def run(respond):
-    def send(request):
-        if request.path.endswith("cancel=true"):
+    def exchange(request):
+        if request.message.path.endswith("cancel=true"):
             raise lockd._error_of(400, {"code": "invalid_request"})
-        request.sent_at, request.has_connected = lockd._clock(), True
-        keys.append(request.headers["Idempotency-Key"])
+        request.has_connected = True
+        keys.append(request.message.key)
         raise lockd._error_of(*respond(len(keys) >= 12))
-    lockd._Request.send = send
+        yield
+    lockd._Request.exchange = exchange
     with lockd.Client() as client:
         try:
             client.lock("a", supersede=True)

@@ -31,10 +31,12 @@ lockd._clock = lambda: clock() + 60
 say(told.acquire(), told.acquire())
 `, []string{"True True"}},
 		{"no lock is returned without all its threads", `
-for count in range(1, 4):
+for count in range(3):
+    until(lambda: threading.active_count() == 1)
     original = refuse_threads(after=count)
-    say(attempt(lambda: lockd.Client().lock("threads/c")), held("threads/c"))
+    outcome = attempt(lambda: lockd.Client().lock("threads/c", on_lost=say))
     threading.Thread.start = original
+    say(outcome, held("threads/c"))
 `, []string{"RuntimeError False", "RuntimeError False", "RuntimeError False"}},
 	})
 }

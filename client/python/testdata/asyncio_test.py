@@ -134,41 +134,81 @@ class Locks(Case):
             await self.assert_held(True)
 
     async def test_unconfirmed_release_is_logged(self):
-        with mock.patch.object(lockd.Lock, "release", side_effect=LockdError("no node")), self.assertLogs("lockd"):
+        with mock.patch.object(lockd._Release, "start", side_effect=LockdError("no node")), self.assertLogs("lockd"):
             await self.use()
 
     async def test_release_needs_no_new_thread(self):
         no_threads = mock.patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread"))
         with contextlib.ExitStack() as stack:
             async with self.client.lock(self.name):
+                await asyncio.sleep(2.5 * lockd._TICK)  # until idle threads have exited
                 stack.enter_context(no_threads)
-                await self.assert_raises(RuntimeError, self.use())
+        await self.assert_held(False)
+
+    async def test_outside_a_block(self):
+        lost = asyncio.Queue()
+        lock = await self.client.acquire(self.name)
+        await self.assert_raises(LockHeld, self.client.acquire(self.name, wait=0))
+        await lock.release()
+        lock = await self.client.acquire(self.name, ttl=3, on_lost=lost.put_nowait)
+        force_release(self.name)
+        self.assertIs(await lost.get(), lock)
+        await self.assert_raises(LockLost, lock.release())
+        lock = await self.client.acquire(self.name, wait=0)
+        await self.client.close()
+        self.assertTrue(lock.lost)
         await self.assert_held(False)
 
 
+def count_files():
+    return len(os.listdir("/proc/self/fd"))
+
+
 class Crowd(Case):
-    async def test_loop_waits_for_one_thread_at_most(self):
-        gate, start_thread, started_by_loop = Gate(), threading.Thread.start, []
+    async def test_needs_few_files_and_threads(self):
+        files, threads = [], []
 
-        def start_slowly(thread):
-            if threading.current_thread() is threading.main_thread():
-                started_by_loop.append(thread)
-            else:
-                gate()
-            start_thread(thread)
+        async def work():
+            async with self.client.lock(self.name, limit=10):
+                files.append(count_files())
+                threads.append(threading.active_count())
 
-        with mock.patch.object(threading.Thread, "start", start_slowly):
-            tasks = [start(self.use()) for _ in range(5)]
-            await until(gate.reached.is_set)
-        gate.opened.set()
-        await asyncio.gather(*tasks)
-        self.assertLessEqual(len(started_by_loop), 1)
+        await asyncio.gather(*(work() for _ in range(1000)))
+        self.assertLess(max(files), 100)
+        self.assertLess(max(threads), 10)
 
-    async def test_waiters_do_not_keep_the_holder_from_releasing(self):
-        async with self.client.lock(self.name):
+    async def test_waits_for_different_locks_all_reach_the_cluster(self):
+        async def use(name):
+            async with self.client.lock(name):
+                pass
+
+        names = [f"{self.name}{i}" for i in range(100)]
+        locks = await asyncio.gather(*map(self.other.acquire, names))
+        waiters = [start(use(name)) for name in names]
+        for self.name in names:
+            await self.wait_for_queue(1)
+        self.assertLess(threading.active_count(), 10)
+        await asyncio.gather(*(lock.release() for lock in locks), *waiters)
+
+    async def test_local_queue_keeps_the_order_and_each_time_limit(self):
+        async with self.other.lock(self.name):
             waiters = [start(self.use()) for _ in range(200)]
+            await self.wait_for_queue(lockd._MAX_WAITS_PER_LOCK)
+            with self.assertRaisesRegex(LockHeld, 'held by "other"'):
+                await self.use(wait=0.05)
+        tokens = await asyncio.gather(*waiters)
+        # Requests that are sent at nearly the same time can overtake each other.
+        for call, token in enumerate(tokens):
+            self.assertLess(call, sorted(tokens).index(token) + lockd._MAX_WAITS_PER_LOCK)
+
+    async def test_without_the_local_queue(self):
+        self.client = Client(ttl=self.ttl, local_queue=False)
+        async with self.client, self.other.lock(self.name):
+            waiters = [start(self.use()) for _ in range(100)]
             await self.wait_for_queue(len(waiters))
-        self.assertEqual(len(set(await asyncio.gather(*waiters))), len(waiters))
+            for waiter in waiters:
+                waiter.cancel()
+            await self.wait_for_queue(0)
 
 
 class Cancelling(Case):
@@ -192,8 +232,8 @@ class Cancelling(Case):
         await self.assert_held(False)
 
     async def test_at_the_moment_of_the_grant(self):
-        gate, acquire = Gate(), lockd.Client._lock
-        with mock.patch.object(lockd.Client, "_lock", lambda *args, **kw: (acquire(*args, **kw), gate())[0]):
+        gate, keep = Gate(), lockd.Client._keep
+        with mock.patch.object(lockd.Client, "_keep", lambda *args: (keep(*args), gate())):
             task = start(self.use())
             await until(gate.reached.is_set)
         await self.cancel_repeatedly(task)
@@ -202,8 +242,8 @@ class Cancelling(Case):
         await self.assert_held(False)
 
     async def test_during_the_release(self):
-        gate, release = Gate(), lockd.Lock.release
-        with mock.patch.object(lockd.Lock, "release", lambda lock: (gate(), release(lock))):
+        gate, release = Gate(), lockd._Release.start
+        with mock.patch.object(lockd._Release, "start", lambda job: (gate(), release(job))):
             task = start(self.use())
             await until(gate.reached.is_set)
         await self.cancel_repeatedly(task)
@@ -270,16 +310,15 @@ class Losing(Case):
         await self.assert_held(False)
 
     async def test_before_the_task_resumes(self):
-        acquire = lockd.Client._lock
+        keep = lockd.Client._keep
 
-        def acquire_and_lose(*args, **kw):
-            lock = acquire(*args, **kw)
+        def keep_and_lose(client, grant):
+            keep(client, grant)
             force_release(self.name)
-            while not lock.lost:
+            while not grant.lost:
                 time.sleep(0.01)
-            return lock
 
-        with mock.patch.object(lockd.Client, "_lock", acquire_and_lose):
+        with mock.patch.object(lockd.Client, "_keep", keep_and_lose):
             await self.assert_raises(LockLost, self.client.lock(self.name).__aenter__())
 
     async def test_inner_block_does_not_consume_the_loss_of_the_outer_one(self):
@@ -333,6 +372,19 @@ class Leading(Case):
         self.assertIn("a consequence of the loss", logs.output[0])
         self.assertEqual(tokens, sorted(set(tokens)))
         await self.assert_held(False)
+
+    async def test_pauses_if_the_function_keeps_returning(self):
+        starts = []
+
+        async def lead(_):
+            starts.append(time.monotonic())
+            if len(starts) == 4:
+                raise KeyError
+
+        with mock.patch("lockd._BRIEF_TERM", 3600), self.assertLogs("lockd") as logs:
+            await self.assert_raises(KeyError, self.client.lead(self.name, lead))
+        self.assertGreater(starts[3] - starts[2], 0.9)
+        self.assertIn("keeps returning immediately", *logs.output)
 
     async def test_cancelled_together_with_a_loss(self):
         async def lead(lock):

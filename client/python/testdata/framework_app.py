@@ -15,7 +15,7 @@ startup_lock = client.lock(NAME + "-startup")
 # lockd. So let the client's new threads go to sleep first.
 while "uwsgi" in sys.modules:
     time.sleep(0.05)
-    if len(client._changed._waiters) == len(client._keepers):
+    if all(frame.f_code.co_name in ("select", "<module>") for frame in sys._current_frames().values()):
         break
 
 

@@ -1,0 +1,112 @@
+//go:build python
+
+package python_test
+
+import "testing"
+
+// Python runs signal handlers when a function begins. Each script raises there, at every position in turn.
+func TestInterruptedBlockIsNotRenewed(t *testing.T) {
+	t.Parallel()
+	const prelude = statePrelude + `
+import gc, itertools, sys
+def renewed():
+    gc.collect()
+    return sum(grant._is_in_use() for grant in list(client._held))
+
+def interrupt_everywhere(block):
+    for position in itertools.count():
+        calls = itertools.count()
+        def interrupt(frame, event, argument):
+            # A finalizer or a generator's exit cannot pass the exception on.
+            if event == "call" and frame.f_code.co_name not in ("<genexpr>", "_remove") and next(calls) == position:
+                raise KeyboardInterrupt
+        try:
+            sys.setprofile(interrupt)
+            block()
+            sys.setprofile(None)
+            say(position > 20, renewed())
+            return
+        except KeyboardInterrupt:
+            pass
+        until(lambda: not renewed())
+`
+	startNode(t).runScripts(t, prelude, []script{
+		{"a new lock", `
+def block():
+    with client.lock("orphans/new", shared=True):
+        pass
+interrupt_everywhere(block)
+`, []string{"True 0"}},
+		{"a Lock that is used again", `
+l = client.lock("orphans/reused", shared=True)
+l.release()
+def block():
+    with l:
+        pass
+interrupt_everywhere(block)
+`, []string{"True 0"}},
+		{"a mutex", `
+mutex = client.mutex("orphans/mutex", shared=True)
+def block():
+    with mutex:
+        pass
+interrupt_everywhere(block)
+`, []string{"True 0"}},
+		{"locks that are dropped on purpose stay", `
+import contextlib
+client.lock("orphans/a")
+client.lock("orphans/b").__enter__()
+client.mutex("orphans/c").__enter__()
+contextlib.ExitStack().enter_context(client.lock("orphans/d"))
+l = client.lock("orphans/e")
+exit_method = l.__exit__
+l.__enter__()
+del l, exit_method
+say(renewed())
+`, []string{"5"}},
+	})
+}
+
+func TestOrphansExpire(t *testing.T) {
+	t.Parallel()
+	p := startAsyncioNode(t).start(t, statePrelude+`
+import asyncio, lockd_asyncio
+async def hold(entered):
+    async with lockd_asyncio.Client(ttl=3).lock("orphans/loop"):
+        entered.set_result(None)
+        await asyncio.Event().wait()
+loop = asyncio.new_event_loop()
+entered = loop.create_future()
+task = loop.create_task(hold(entered))
+loop.run_until_complete(entered)
+loop.close()
+
+client.lock("orphans/bare", ttl=3)
+begin_release, lockd._Grant.begin_release = lockd._Grant.begin_release, None
+try:
+    with client.lock("orphans/block", ttl=3, on_lost=say):
+        pass
+except TypeError:
+    lockd._Grant.begin_release = begin_release
+until(lambda: not held("orphans/loop") and not held("orphans/block"))
+say(held("orphans/bare"))
+os._exit(0)
+`)
+	p.want("True")
+	p.wantEnd()
+}
+
+// The garbage collector can close a generator in any thread, also in the one that its release needs.
+func TestReleaseInTheClientsOwnThread(t *testing.T) {
+	t.Parallel()
+	p := startNode(t).start(t, statePrelude+`
+def rows():
+    with client.lock("orphans/generator"):
+        yield
+generator = rows()
+next(generator)
+client._engine.loop.submit(generator.close)
+until(lambda: not held("orphans/generator"))
+`)
+	p.wantEnd()
+}
