@@ -71,7 +71,8 @@ func (a *acquisition) sendRequest() {
 // send sends one request and delivers its answer.
 func (a *acquisition) send(request openRequest, r *Request) {
 	answer := acquireAnswer{grant: &api.Grant{}, key: r.IdempotencyKey, request: request}
-	answer.sentAt, answer.err = a.client.sendTo(a.requestCtx, request.node, r, a.plan.requestWait+callTimeout, answer.grant)
+	timeout := a.plan.requestWait + callTimeout
+	answer.sentAt, answer.err = a.client.sendTo(a.requestCtx, request.node, r, timeout, answer.grant)
 	select {
 	case a.answers <- answer:
 	case <-a.returned: // another request was answered with the same grant

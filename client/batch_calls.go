@@ -82,7 +82,7 @@ func (call *batchCall) isGranted() bool { return call.hasResult && call.result.C
 // awaitCall waits until a call is complete, or the acquisition has to end with an error. It also stops if a node
 // refuses the batch after doubt, because the ordinary route may work there.
 func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
-	c := a.client
+	c, began := a.client, a.client.clock()
 	var timeout <-chan time.Time // the first send has a shorter one
 	for {
 		select {
@@ -96,6 +96,7 @@ func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
 			}
 			a.lastErr, a.lastErrAt = failure, now
 			a.nodeErrs.add(failure)
+			c.warnOfOutage(began, "lock "+describeNames(a.names), a.nodeErrs.explain(failure))
 			timeout = time.After(a.plan.end - now + noAnswerTimeout)
 		case <-timeout:
 			return false, a.explain(errNoAnswer)

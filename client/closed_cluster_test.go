@@ -20,7 +20,7 @@ func TestLockGivesUpOnAClusterThatStaysClosed(t *testing.T) {
 	for _, maxWait := range []time.Duration{noWait, 3 * time.Second, time.Minute} {
 		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 			f.answer = func(*fakeRequest) any { return closedFor(5 * time.Minute) }
-			_, err := c.acquire(t.Context(), c.generation.Load(), c.withDefaults(Options{MaxWait: maxWait}), []Want{Exclusive("jobs/x")}, nil)
+			_, err := c.LockWith(t.Context(), Options{MaxWait: maxWait}, Exclusive("jobs/x"))
 			if codeOf(err) != api.Unavailable || errors.Is(err, errNoAnswer) {
 				t.Errorf("wait %v: %v, want only the node's reason", maxWait, err)
 			}
@@ -45,7 +45,7 @@ func TestLockOutlastsAClusterThatOpensInTime(t *testing.T) {
 				}
 				return grantFor(c.ttl())
 			}
-			_, err := c.acquire(t.Context(), c.generation.Load(), c.withDefaults(Options{MaxWait: maxWait}), []Want{Exclusive("jobs/x")}, nil)
+			_, err := c.LockWith(t.Context(), Options{MaxWait: maxWait}, Exclusive("jobs/x"))
 			if err != nil {
 				t.Errorf("wait %v: %v", maxWait, err)
 			}

@@ -10,8 +10,9 @@ import (
 	"lockd/api"
 )
 
-// release releases the grants of a one-shot lease. They stay closed to others for lockDelay, if that is more than 0. The
-// keys make a retry succeed if the first response was lost. Without the tokens, a late copy could end a newer grant.
+// release releases the grants of a one-shot lease. They stay closed to others for lockDelay, if that is more than 0.
+// The keys make a retry succeed if the first response was lost. Without the tokens, a late copy could end a newer
+// grant.
 func (c *Client) release(
 	ctx context.Context, names []api.LockName, tokens []uint64, lease string, lockDelay time.Duration,
 ) error {

@@ -117,8 +117,8 @@ func (r *leaseRenewer) remove(l *Lock, now time.Duration) {
 	}
 }
 
-// keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection for
-// renewals is open before they can use up the files of the process.
+// keepConnected renews a lock early, unless it has done so lately. A crowd of waits calls it, so that the connection
+// for renewals is open before they can use up the files of the process.
 func (r *leaseRenewer) keepConnected() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -25,7 +25,8 @@ func (c *Client) warn(text string) {
 // is never free.
 func (c *Client) warnOfOutage(since time.Duration, action string, failures error) {
 	now, next := c.clock(), c.nextOutageWarning.Load()
-	if now-since < outageDelay || int64(now) < next || !c.nextOutageWarning.CompareAndSwap(next, int64(now+outageInterval)) {
+	isDue := now-since >= outageDelay && int64(now) >= next
+	if !isDue || !c.nextOutageWarning.CompareAndSwap(next, int64(now+outageInterval)) {
 		return
 	}
 	c.warn(fmt.Sprintf("still trying to %s: no node has served the request: %v", action, failures))

@@ -7,9 +7,13 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"time"
 
 	"lockd/api"
 )
+
+// watchWait is how long one request of Watch waits. A node that hangs can hide a change for this long.
+const watchWait = 10 * time.Second
 
 // State is a lock with its holders and its queue.
 type State = api.LockState
@@ -41,7 +45,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[State, error]
 				return
 			}
 			lastIndex = state.Index
-			r.Path = fmt.Sprintf("?index=%d&wait=%v", lastIndex, maxRequestWait)
+			r.Path = fmt.Sprintf("?index=%d&wait=%v", lastIndex, watchWait)
 			r.namespace = "" // at a hint, a wait could not be told from silence
 		}
 	}
@@ -56,7 +60,7 @@ func (c *Client) readChange(ctx context.Context, r *Request, isFirst bool, state
 		if isFirst {
 			err = c.sendHedged(ctx, r, state)
 		} else {
-			_, err = c.send(ctx, r, maxRequestWait+callTimeout, state)
+			_, err = c.send(ctx, r, watchWait+callTimeout, state)
 		}
 		switch {
 		case isFinal(err) || ctx.Err() != nil:
