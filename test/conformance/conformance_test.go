@@ -53,7 +53,9 @@ func TestConformance(t *testing.T) {
 	start := func(name string, test func(*testing.T)) { running.Go(func() { t.Run(name, test) }) }
 	for name, commandLine := range clients {
 		for _, sc := range scenarios {
-			start(name+"/"+sc.name, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
+			if !sc.isForLibraries || name != string(adapter.Run) {
+				start(name+"/"+sc.name, func(t *testing.T) { st.play(t, sc, commandLine, noFault) })
+			}
 		}
 	}
 	if goClient, ok := clients[string(adapter.Go)]; ok {

@@ -17,9 +17,10 @@ import (
 
 // A scenario is one rule of docs/writing-a-client.md, as its users would notice it.
 type scenario struct {
-	name      string
-	run       func(*scene)
-	isSecured bool // it needs the secured cluster
+	name           string
+	run            func(*scene)
+	isSecured      bool // it needs the secured cluster
+	isForLibraries bool // it does not apply to lockd run
 }
 
 var scenarios = []scenario{
@@ -46,6 +47,18 @@ var scenarios = []scenario{
 	{name: "superseded", run: superseded},
 	{name: "superseded-lost-response", run: supersededLostResponse},
 	{name: "superseding-late-grant", run: supersedingLateGrant},
+	{name: "superseding-in-order", run: supersedingInOrder, isForLibraries: true},
+	{name: "crowd", run: crowd, isForLibraries: true},
+	{name: "slow-node", run: slowNode},
+	{name: "outage", run: outage},
+	{name: "own-terms", run: ownTerms},
+	{name: "hold", run: hold},
+	{name: "hold-after-crash", run: holdAfterCrash, isForLibraries: true},
+	{name: "release-names-tokens", run: releaseNamesTokens},
+	{name: "outside-block", run: outsideBlock, isForLibraries: true},
+	{name: "leader-address", run: leaderAddress, isForLibraries: true},
+	{name: "leader-keeps-returning", run: leaderKeepsReturning, isForLibraries: true},
+	{name: "token-argument", run: tokenArgument, isSecured: true, isForLibraries: true},
 	{name: "other-cluster", run: otherCluster},
 	{name: "other-cluster-behind-balancer", run: otherClusterBehindBalancer},
 	{name: "only-other-clusters", run: onlyOtherClusters},

@@ -3,9 +3,12 @@
 package conformance
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"lockd/client"
 	"lockd/internal/testing/adapter"
@@ -50,6 +53,32 @@ func supersedingLateGrant(s *scene) {
 	s.awaitGivingWay(call, newer)
 	s.requireNoGrant(call)
 	s.requireNext(newer, release)
+}
+
+// Of one client's calls, the last one made wins, even if the request of an earlier one is delayed.
+func supersedingInOrder(s *scene) {
+	release := s.rivalTakes(s.lock)
+	var olderRequests atomic.Int64
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if bytes.Contains(r.body, []byte("older call")) {
+			olderRequests.Add(1)
+			time.Sleep(2 * time.Second)
+		}
+		return forward(r)
+	})
+	c, command := s.startClient(longTTL), adapter.Acquire(adapter.Forever, s.lock)
+	command.Supersede, command.Owner = true, "older call"
+	older := c.Begin(command)
+	s.await("the proxy has the older request", func() bool { return olderRequests.Load() > 0 })
+	command.Owner = ""
+	newer := c.Begin(command)
+	s.await("one of the calls has stopped waiting", func() bool { return older.IsDone() || newer.IsDone() })
+	s.requireWaiting(newer)
+	if err := s.requireNoGrant(older); adapter.OutcomeOf(err) != adapter.Superseded {
+		s.t.Fatalf("the older call ends with %v, want the outcome %s", err, adapter.Superseded)
+	}
+	release()
+	s.requireGrant(newer, s.lock)
 }
 
 func (s *scene) beginSuperseding() *adapter.Call {

@@ -44,6 +44,16 @@ var wrongClients = []wrongClient{
 	{"retries-when-superseded", restartAfter(`"superseded"`), "superseded", "has cancelled its successor"},
 	{"new-key-after-no-response", changeKeyAfterFailure(), "superseded-lost-response", "has cancelled its successor"},
 	{"supersedes-after-late-grant", restartAfter(`"lease"`), "superseding-late-grant", "its successor"},
+	{"no-hold", removeFromRequests(`,"lock_delay":"[^"]*"`), "hold", "a second replica"},
+	{"no-tokens", removeFromRequests(`,"token":\d+`), "release-names-tokens", "names no token"},
+}
+
+func removeFromRequests(pattern string) fault {
+	old := regexp.MustCompile(pattern)
+	return func(r request, forward handler) (response, error) {
+		r.body = old.ReplaceAll(r.body, nil)
+		return forward(r)
+	}
 }
 
 func changeKeys(r request, forward handler) (response, error) {

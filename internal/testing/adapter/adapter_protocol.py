@@ -11,6 +11,8 @@ import lockd
 
 OWNER = os.environ["ADAPTER_OWNER"]
 TTL = int(os.environ["ADAPTER_TTL_MS"]) / 1000
+TOKEN = os.environ.get("ADAPTER_TOKEN")
+CALLS = ("acquire", "state", "lead", "watch", "close")
 
 
 def read_commands() -> Iterator[dict[str, Any]]:
@@ -23,9 +25,14 @@ def read_commands() -> Iterator[dict[str, Any]]:
 
 def options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.lock for an acquire."""
-    options = {name: command[name] for name in ("limit", "pool", "permits", "supersede") if name in command}
-    wait = command["wait_ms"] / 1000 if "wait_ms" in command else None
-    return dict(options, wait=wait, slots="limit" in command)
+    names = ("limit", "pool", "permits", "supersede", "owner", "metadata")
+    options = {name: command[name] for name in names if name in command}
+    times = {name: command[name + "_ms"] / 1000 for name in ("wait", "ttl", "hold") if name + "_ms" in command}
+    return dict(options, **times, slots="limit" in command)
+
+
+def ends_watch(command: dict[str, Any], state: dict[str, Any]) -> bool:
+    return any(holder["metadata"] == command["metadata"] for holder in state["holders"])
 
 
 def holders_of(state: dict[str, Any]) -> list[int]:

@@ -7,7 +7,9 @@ import functools
 from typing import Any
 
 import lockd_asyncio
-from adapter_protocol import OWNER, TTL, emit, emit_failure, holders_of, options_of, read_commands
+from adapter_protocol import (
+    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, ends_watch, holders_of, options_of, read_commands,
+)
 
 
 class Adapter:
@@ -17,7 +19,7 @@ class Adapter:
     @functools.cached_property
     def _client(self) -> lockd_asyncio.Client:
         """The client. The first call creates it, and so reports a bad setting."""
-        return lockd_asyncio.Client(owner=OWNER, ttl=TTL)
+        return lockd_asyncio.Client(owner=OWNER, ttl=TTL, token=TOKEN)
 
     async def serve(self) -> None:
         commands, loop = read_commands(), asyncio.get_running_loop()
@@ -26,7 +28,7 @@ class Adapter:
 
     def _dispatch(self, command: dict[str, Any]) -> None:
         call, op = command["id"], command["op"]
-        if op in ("acquire", "state", "close"):
+        if op in CALLS:
             ops: asyncio.Queue[str] = asyncio.Queue()
             self._calls[call] = asyncio.create_task(self._call(command, ops)), ops
         elif call in self._calls:
@@ -39,10 +41,19 @@ class Adapter:
     async def _call(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
         call, tokens = command["id"], []
         try:
-            if command["op"] == "acquire":
+            if command["op"] == "acquire" and command.get("bare"):
+                await self._hold_bare(command, ops)
+            elif command["op"] == "acquire":
                 await self._hold(command, ops)
             elif command["op"] == "state":
                 tokens = holders_of(await self._client.state(command["locks"][0]))
+            elif command["op"] == "lead":
+                await self._lead(command)
+            elif command["op"] == "watch":
+                async for state in self._client.watch(command["locks"][0]):
+                    if ends_watch(command, state):
+                        tokens = holders_of(state)
+                        break
             else:
                 await self._client.close()
         except (Exception, asyncio.CancelledError) as error:
@@ -50,6 +61,23 @@ class Adapter:
         else:
             emit(call, "done", outcome="ok", tokens=tokens)
         del self._calls[call]
+
+    async def _lead(self, command: dict[str, Any]) -> None:
+        async def lead(_: lockd_asyncio.Lock) -> None:
+            if not command.get("brief"):
+                await asyncio.Event().wait()
+
+        await self._client.lead(command["locks"][0], lead, metadata=command.get("metadata"))
+
+    async def _hold_bare(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
+        call, options = command["id"], options_of(command)
+        lock = await self._client.acquire(*command["locks"], on_lost=lambda _: ops.put_nowait("lost"), **options)
+        emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
+        while (op := await ops.get()) == "check":
+            emit(call, "checked", held=not lock.lost)
+        if op == "lost":
+            emit(call, "lost")
+        await lock.release()
 
     async def _hold(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
         call = command["id"]

@@ -113,6 +113,9 @@ func (c *Call) Slots() (slots []int, resources []string) {
 	return c.grant.Slots, c.grant.Resources
 }
 
+// Holders returns the tokens that a read or a watch has reported. The call must be done.
+func (c *Call) Holders() []uint64 { return c.result.Tokens }
+
 // IsHeld queries the client. True means that it believed at some moment during the call that it held the locks,
 // however slow the adapter is. After an error, a late response could be taken for the next one, so stop checking.
 func (c *Call) IsHeld(ctx context.Context) (bool, error) {

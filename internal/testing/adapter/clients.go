@@ -23,6 +23,9 @@ const (
 // Clients lists all clients.
 var Clients = []Client{Run, Go, Python, Asyncio, JavaScript}
 
+// Libraries lists the clients that programs import. Only their adapters have OpLead, OpWatch and TokenVariable.
+var Libraries = []Client{Go, Python, Asyncio, JavaScript}
+
 // CommandLine returns the command that starts the client's adapter. Arguments that are appended to the one of Run
 // become flags of lockd run. TestMain must call proc.RemoveBinary.
 func (c Client) CommandLine(t proc.T) []string {

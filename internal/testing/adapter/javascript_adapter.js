@@ -1,11 +1,15 @@
 // The adapter of the JavaScript client. docs/design/testing.md specifies the protocol.
 "use strict";
 
+const { once } = require("events");
 const readline = require("readline");
+const { isDeepStrictEqual } = require("util");
 const { Client, LockHeldError, LockLostError, SupersededError } = require("../../../client/js");
 
 /** @typedef {{wait_ms?: number, limit?: number, pool?: string[], permits?: number, supersede?: boolean}} Terms */
-/** @typedef {{id: number, op: string, locks: string[]} & Terms} Command */
+/** @typedef {{owner?: string, ttl_ms?: number, hold_ms?: number, metadata?: Record<string, string>}} LeaseTerms */
+/** @typedef {{id: number, op: string, locks: string[], bare?: boolean, brief?: boolean}} Call */
+/** @typedef {Call & Terms & LeaseTerms} Command */
 
 /**
  * What check, release and cancel do, for each acquire that is not done.
@@ -18,7 +22,8 @@ let client;
 
 /** The first call creates the client, and so reports a bad setting. */
 function getClient() {
-  client = client || new Client({ owner: process.env.ADAPTER_OWNER, ttlMs: Number(process.env.ADAPTER_TTL_MS) });
+  const { ADAPTER_OWNER: owner, ADAPTER_TTL_MS: ttlMs, ADAPTER_TOKEN: token } = process.env;
+  client = client || new Client({ owner, ttlMs: Number(ttlMs), token });
   return client;
 }
 
@@ -32,13 +37,17 @@ function emit(id, event, fields) {
 }
 
 /** @param {Command} command */
-async function hold({ id, locks, wait_ms: waitMs, limit, pool, permits, supersede }) {
+async function hold(command) {
+  const { id, locks, limit, pool, permits, supersede, owner, metadata } = command;
   const controller = new AbortController();
   /** @type {Record<string, () => void>} */
   const ops = { cancel: () => controller.abort() };
   attempts.set(id, ops);
-  const options = { signal: controller.signal, waitMs, limit, slots: limit !== undefined, pool, permits, supersede };
-  await getClient().request(locks, options, async (lock) => {
+  const options = {
+    signal: controller.signal, limit, slots: limit !== undefined, pool, permits, supersede, owner, metadata,
+    waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms,
+  };
+  const work = async (/** @type {import("../../../client/js").Lock} */ lock) => {
     emit(id, "granted", { tokens: lock.tokens, slots: lock.slots, resources: lock.resources });
     ops.check = () => emit(id, "checked", { held: !lock.signal.aborted });
     const isLost = await new Promise((resolve) => {
@@ -48,7 +57,24 @@ async function hold({ id, locks, wait_ms: waitMs, limit, pool, permits, supersed
     if (isLost) {
       emit(id, "lost");
     }
-  });
+  };
+  if (command.bare) {
+    const lock = await getClient().acquire(locks, options);
+    await work(lock);
+    await lock[Symbol.asyncDispose]();
+  } else {
+    await getClient().request(locks, options, work);
+  }
+}
+
+/** @param {Command} command */
+async function watch({ locks, metadata }) {
+  for await (const { holders } of getClient().watch(locks[0])) {
+    if (holders.some((holder) => isDeepStrictEqual(holder.metadata, metadata))) {
+      return holders.map((holder) => holder.token);
+    }
+  }
+  throw new Error("the watch has ended without an error");
 }
 
 /** @param {Command} command */
@@ -59,6 +85,11 @@ async function call(command) {
       await hold(command);
     } else if (command.op === "state") {
       tokens = (await getClient().state(command.locks[0])).holders.map((holder) => holder.token);
+    } else if (command.op === "lead") {
+      const { locks, metadata, brief } = command;
+      await getClient().lead(locks[0], { metadata }, (lock) => brief || once(lock.signal, "abort"));
+    } else if (command.op === "watch") {
+      tokens = await watch(command);
     } else {
       await getClient().close();
     }
@@ -82,7 +113,7 @@ function outcomeOf(error) {
 
 /** @param {Command} command */
 function dispatch(command) {
-  if (["acquire", "state", "close"].includes(command.op)) {
+  if (["acquire", "state", "lead", "watch", "close"].includes(command.op)) {
     call(command);
     return;
   }

@@ -9,6 +9,8 @@ package adapter
 const (
 	OwnerVariable = "ADAPTER_OWNER"
 	TTLVariable   = "ADAPTER_TTL_MS"
+	// TokenVariable, if set, is an access token that the adapter passes to its client as an argument.
+	TokenVariable = "ADAPTER_TOKEN"
 )
 
 // Op is the operation of a Command.
@@ -21,15 +23,17 @@ const (
 	OpRelease Op = "release"
 	OpCancel  Op = "cancel"
 	OpState   Op = "state"
+	OpLead    Op = "lead"
+	OpWatch   Op = "watch"
 	OpClose   Op = "close"
 )
 
-// Command is a line of an adapter's input. OpAcquire, OpState and OpClose start a call with a new ID. The other
-// operations refer to an acquire, and are ignored once it is done.
+// Command is a line of an adapter's input. OpCheck, OpRelease and OpCancel refer to an acquire, and are ignored
+// once it is done. The other operations start a call with a new ID.
 type Command struct {
 	ID int `json:"id"`
 	Op Op  `json:"op"`
-	// Locks are names such as "jobs/nightly". OpState has one.
+	// Locks are names such as "jobs/nightly". OpState, OpLead and OpWatch have one.
 	Locks []string `json:"locks,omitempty"`
 	// WaitMillis limits the wait of an acquire. Nil means no limit, and 0 no wait.
 	WaitMillis *int64 `json:"wait_ms,omitempty"`
@@ -39,6 +43,16 @@ type Command struct {
 	// Permits is how many slots or resources to take. 0 means one.
 	Permits   int  `json:"permits,omitempty"`
 	Supersede bool `json:"supersede,omitempty"`
+	// Owner and TTLMillis replace those of the client for an acquire.
+	Owner     string `json:"owner,omitempty"`
+	TTLMillis int64  `json:"ttl_ms,omitempty"`
+	// Metadata is shown with the lock of an acquire or a leader. OpWatch lasts until a holder has it.
+	Metadata   map[string]string `json:"metadata,omitempty"`
+	HoldMillis int64             `json:"hold_ms,omitempty"`
+	// IsBare holds the locks of an acquire outside a block or callback.
+	IsBare bool `json:"bare,omitempty"`
+	// IsBrief makes the function of OpLead return immediately. Otherwise it runs until the client is closed.
+	IsBrief bool `json:"brief,omitempty"`
 	// Reuse makes the Python adapter enter the Lock object of the last grant again. Other adapters ignore it.
 	Reuse bool `json:"reuse,omitempty"`
 }
@@ -71,7 +85,8 @@ const (
 type Event struct {
 	ID   int       `json:"id"`
 	Type EventType `json:"event"`
-	// Tokens has the fencing token of each lock with EventGranted, and of each holder with the EventDone of OpState.
+	// Tokens has the fencing token of each lock with EventGranted, and of each holder with the EventDone of OpState
+	// and OpWatch.
 	Tokens    []uint64 `json:"tokens,omitempty"`
 	Slots     []int    `json:"slots,omitempty"`     // with EventGranted
 	Resources []string `json:"resources,omitempty"` // with EventGranted

@@ -13,7 +13,9 @@ import threading
 from typing import Any
 
 import lockd
-from adapter_protocol import OWNER, TTL, emit, emit_failure, holders_of, options_of, read_commands
+from adapter_protocol import (
+    CALLS, OWNER, TOKEN, TTL, emit, emit_failure, ends_watch, holders_of, options_of, read_commands,
+)
 
 
 class Adapter:
@@ -27,7 +29,7 @@ class Adapter:
     @functools.cached_property
     def _client(self) -> lockd.Client:
         """The client. The first call creates it, and so reports a bad setting."""
-        return lockd.Client(owner=OWNER, ttl=TTL)
+        return lockd.Client(owner=OWNER, ttl=TTL, token=TOKEN)
 
     def serve(self) -> None:
         signal.signal(signal.SIGINT, self._interrupt_wait)
@@ -47,7 +49,7 @@ class Adapter:
             if op == "acquire" and self._main_call is None:
                 self._main_call = call
                 self._main_commands.put(command)
-            elif op in ("acquire", "state", "close"):
+            elif op in CALLS:
                 threading.Thread(target=self._call, args=(command,)).start()
             elif op == "cancel":
                 if call == self._main_call:
@@ -62,6 +64,12 @@ class Adapter:
                 self._hold(command)
             elif command["op"] == "state":
                 tokens = holders_of(self._client.state(command["locks"][0]))
+            elif command["op"] == "lead":
+                timeout, metadata = 0 if command.get("brief") else None, command.get("metadata")
+                self._client.lead(command["locks"][0], lambda lock: lock.wait_lost(timeout), metadata=metadata)
+            elif command["op"] == "watch":
+                states = self._client.watch(command["locks"][0])
+                tokens = holders_of(next(state for state in states if ends_watch(command, state)))
             else:
                 self._client.close()
         except (Exception, KeyboardInterrupt) as error:
@@ -72,17 +80,25 @@ class Adapter:
     def _hold(self, command: dict[str, Any]) -> None:
         call = command["id"]
         try:
-            with self._lock_for(command) as lock:
-                self._last_lock = lock
-                emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
-                while (op := self._ops[call].get()) == "check":
-                    emit(call, "checked", held=not lock.lost)
-                if op == "lost":
-                    emit(call, "lost")
+            if command.get("bare"):
+                lock = self._lock_for(command)
+                self._work(call, lock)
+                lock.release()
+            else:
+                with self._lock_for(command) as lock:
+                    self._work(call, lock)
         finally:
             del self._ops[call]
             if call == self._main_call:
                 self._main_call = None
+
+    def _work(self, call: int, lock: lockd.Lock) -> None:
+        self._last_lock = lock
+        emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
+        while (op := self._ops[call].get()) == "check":
+            emit(call, "checked", held=not lock.lost)
+        if op == "lost":
+            emit(call, "lost")
 
     def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:
         if command.get("reuse") and self._last_lock:

@@ -3,7 +3,8 @@ package main
 import (
 	"context"
 	"errors"
-	"sync"
+	"maps"
+	"os"
 	"time"
 
 	"lockd/api"
@@ -11,28 +12,16 @@ import (
 	"lockd/internal/testing/adapter"
 )
 
-// clientBackend uses package client. MaxWait belongs to a Client, so each length of wait gets its own.
-type clientBackend struct {
-	owner string
-	ttl   time.Duration
-
-	mu      sync.Mutex
-	clients map[time.Duration]*client.Client // by MaxWait
-}
+// clientBackend uses package client.
+type clientBackend struct{ client *client.Client }
 
 func newClientBackend(owner string, ttl time.Duration) *clientBackend {
-	return &clientBackend{owner: owner, ttl: ttl, clients: make(map[time.Duration]*client.Client)}
-}
-
-func (b *clientBackend) client(maxWait time.Duration) *client.Client {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.clients[maxWait] == nil {
-		c := client.New()
-		c.Owner, c.TTL, c.MaxWait = b.owner, b.ttl, maxWait
-		b.clients[maxWait] = c
+	c := client.New()
+	c.Owner, c.TTL = owner, ttl
+	if token := os.Getenv(adapter.TokenVariable); token != "" {
+		c.Credentials.AccessToken = token
 	}
-	return b.clients[maxWait]
+	return &clientBackend{c}
 }
 
 func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event {
@@ -64,14 +53,17 @@ func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*cli
 	for _, name := range command.Locks {
 		wants = append(wants, wantOf(command, name))
 	}
-	switch wait := command.WaitMillis; {
-	case wait == nil:
-		return b.client(0).Lock(ctx, wants...)
-	case *wait == 0:
-		return b.client(0).TryLock(ctx, wants...)
-	default:
-		return b.client(time.Duration(*wait)*time.Millisecond).Lock(ctx, wants...)
+	o := client.Options{
+		Owner: command.Owner, Metadata: command.Metadata,
+		TTL: time.Duration(command.TTLMillis) * time.Millisecond, Hold: time.Duration(command.HoldMillis) * time.Millisecond,
 	}
+	if command.WaitMillis != nil {
+		if *command.WaitMillis == 0 {
+			return b.client.TryLockWith(ctx, o, wants...)
+		}
+		o.MaxWait = time.Duration(*command.WaitMillis) * time.Millisecond
+	}
+	return b.client.LockWith(ctx, o, wants...)
 }
 
 func wantOf(command adapter.Command, name string) client.Want {
@@ -87,24 +79,42 @@ func wantOf(command adapter.Command, name string) client.Want {
 }
 
 func (b *clientBackend) state(lock string) adapter.Event {
-	for state, err := range b.client(0).Watch(context.Background(), lock) {
+	return b.watchUntil(lock, func(api.LockState) bool { return true })
+}
+
+func (b *clientBackend) watch(command adapter.Command) adapter.Event {
+	return b.watchUntil(command.Locks[0], func(state api.LockState) bool {
+		return state.Held && maps.Equal(state.Holders[0].Metadata, command.Metadata)
+	})
+}
+
+func (b *clientBackend) watchUntil(lock string, isWanted func(api.LockState) bool) adapter.Event {
+	for state, err := range b.client.Watch(context.Background(), lock) {
 		if err != nil {
 			return failure(err)
 		}
-		return holdersOf(state)
+		if isWanted(state) {
+			return holdersOf(state)
+		}
 	}
-	return failure(errors.New("the watch has yielded nothing"))
+	return failure(errors.New("the watch has ended without an error"))
 }
 
-func (b *clientBackend) close() adapter.Event {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var errs []error
-	for _, c := range b.clients {
-		errs = append(errs, c.Close())
+func (b *clientBackend) lead(command adapter.Command) adapter.Event {
+	o := client.Options{Metadata: command.Metadata}
+	err := b.client.LeadWith(context.Background(), o, command.Locks[0], func(ctx context.Context, _ uint64) error {
+		if !command.IsBrief {
+			<-ctx.Done()
+		}
+		return nil
+	})
+	if errors.Is(err, client.ErrClosed) {
+		return resultOf(nil)
 	}
-	return resultOf(errors.Join(errs...))
+	return resultOf(err)
 }
+
+func (b *clientBackend) close() adapter.Event { return resultOf(b.client.Close()) }
 
 func resultOf(err error) adapter.Event {
 	switch {

@@ -22,6 +22,8 @@ type backend interface {
 	// acquire lasts until the locks are released. Cancelling ctx cancels the wait.
 	acquire(ctx context.Context, command adapter.Command, ops <-chan adapter.Op) adapter.Event
 	state(lock string) adapter.Event
+	lead(command adapter.Command) adapter.Event
+	watch(command adapter.Command) adapter.Event
 	close() adapter.Event
 }
 
@@ -79,6 +81,10 @@ func serve(b backend) {
 				begin(command.ID, func() adapter.Event { return b.acquire(ctx, command, ops) })
 			case command.Op == adapter.OpState:
 				begin(command.ID, func() adapter.Event { return b.state(command.Locks[0]) })
+			case command.Op == adapter.OpLead:
+				begin(command.ID, func() adapter.Event { return b.lead(command) })
+			case command.Op == adapter.OpWatch:
+				begin(command.ID, func() adapter.Event { return b.watch(command) })
 			case command.Op == adapter.OpClose:
 				begin(command.ID, b.close)
 			case isRunning && command.Op == adapter.OpCancel:

@@ -108,6 +108,18 @@ func (b *runBackend) arguments(command adapter.Command) []string {
 	if command.Supersede {
 		terms = append(terms, "--latest")
 	}
+	if command.Owner != "" {
+		terms = append(terms, "--owner", command.Owner)
+	}
+	if command.TTLMillis > 0 {
+		terms = append(terms, "--ttl", fmt.Sprint(command.TTLMillis, "ms"))
+	}
+	if command.HoldMillis > 0 {
+		terms = append(terms, "--hold", fmt.Sprint(command.HoldMillis, "ms"))
+	}
+	for key, value := range command.Metadata {
+		terms = append(terms, "--meta", key+"="+value)
+	}
 	script := []string{"--", "sh", "-c", job, "sh", fmt.Sprint(command.ID)}
 	return slices.Concat([]string{"run"}, b.flags, terms, command.Locks, script)
 }
@@ -155,6 +167,11 @@ func (b *runBackend) state(lock string) adapter.Event {
 	}
 	return holdersOf(state)
 }
+
+var errOnlyForLibraries = errors.New("the adapter of lockd run has no such operation")
+
+func (b *runBackend) lead(adapter.Command) adapter.Event  { return failure(errOnlyForLibraries) }
+func (b *runBackend) watch(adapter.Command) adapter.Event { return failure(errOnlyForLibraries) }
 
 func (b *runBackend) close() adapter.Event {
 	b.signalClose()
