@@ -46,6 +46,7 @@ var faults = []fault{
 	{name: "restore-old-backup", run: restoreOldBackup},
 	lasting("list-flood", floodWithLists, "late-copies"),
 	lasting("crowd-of-waiters", gatherWaiters, "late-copies"),
+	lasting("crowds-in-clients", crowdClients, ""),
 	lasting("batch-flood", floodWithBatches, "shortened-ttl"),
 	lasting("keyed-batches", floodWithKeyedBatches, "late-batches"),
 	{name: "keys-failover-and-move", run: failOverAndMoveKeys},
