@@ -63,3 +63,66 @@ cat > program.py <<'EOF'` + installedProgram + "EOF")
 		t.Errorf("want one error for each module's token, got:\n%s", report)
 	}
 }
+
+// standardFields has each field of PEP 621, in the forms that people write.
+const standardFields = `
+[project]  # a comment
+name = 'lockd'
+dynamic = ["version"]
+description = "Locks \"#1\" \u00e9"
+readme = "README.md"
+license = {text = """
+Two
+lines"""}
+license-files = ["LICEN[CS]E*"]
+authors = [{name = "A Team"}, {name = "Ops, Inc.", email = "ops@example.com"}]
+keywords = [
+  "a", # first
+  "b",
+]
+dependencies = []
+optional-dependencies.fast = ['gevent>=23; python_version > "3"']
+scripts = {lockd-version = "lockd:Client"}
+
+[[project.maintainers]]
+email = "me@example.com"
+
+[project.urls]
+"Bug Tracker" = "https://example.com/issues"
+
+[tool.other]
+version = 3.8
+strict = true
+
+[build-system]
+requires = []
+build-backend = "lockd_build"
+backend-path = ["client/python"]
+`
+
+func TestBuildAcceptsStandardFields(t *testing.T) {
+	t.Parallel()
+	shell := manual.NewShell(t, "/bin/false", "CHECKOUT="+manual.Root(t), "PYTHONDONTWRITEBYTECODE=1")
+	got, _ := shell.Script(`
+mkdir client && cp -r "$CHECKOUT/client/python" client
+echo "# Title" > README.md && echo terms > LICENSE
+cat > pyproject.toml <<'EOF'` + standardFields + `EOF
+PYTHONPATH=client/python python3 -c "import lockd_build; lockd_build.build_sdist('.')"
+tar -xzf lockd-*.tar.gz && cd lockd-*/
+PYTHONPATH=client/python python3 - <<'EOF'
+import importlib.metadata, lockd_build
+(package,) = importlib.metadata.distributions(path=[lockd_build.build_wheel(".")])
+print(package.read_text("METADATA"), package.read_text("licenses/LICENSE"), *(p.name for p in package.entry_points))
+EOF`)
+	for _, want := range []string{
+		`Summary: Locks "#1" é`, "Description-Content-Type: text/markdown", "License: Two\n        lines",
+		"License-File: LICENSE", "Author: A Team", `Author-email: "Ops, Inc." <ops@example.com>`, "Keywords: a,b",
+		"Provides-Extra: fast", `Requires-Dist: gevent>=23 ; (python_version > "3") and extra == "fast"`,
+		"Maintainer-email: me@example.com", "Project-URL: Bug Tracker, https://example.com/issues",
+		"\n\n# Title\n terms\n lockd-version",
+	} {
+		if !strings.Contains(got, want+"\n") {
+			t.Errorf("%q is missing in:\n%s", want, got)
+		}
+	}
+}

@@ -8,13 +8,16 @@ The hooks run in the root of the repository or of the source distribution.
 
 from __future__ import annotations
 
+import ast
 import base64
 import hashlib
 import io
 import re
 import tarfile
 import zipfile
+from email.utils import formataddr
 from pathlib import Path
+from typing import Any, Iterator
 
 _SOURCE = Path("client/python")
 _MODULES = {  # the files in _SOURCE, by their paths in the wheel
@@ -22,12 +25,19 @@ _MODULES = {  # the files in _SOURCE, by their paths in the wheel
     "lockd/__init__.pyi": "lockd.pyi",
     "lockd_asyncio/__init__.py": "lockd_asyncio.py",
 }
-_METADATA_FIELDS = {  # by their keys in pyproject.toml
+_PLAIN_FIELDS = {  # of the metadata, by their keys in pyproject.toml; a list gives one line for each item
     "name": "Name",
     "version": "Version",
     "description": "Summary",
     "requires-python": "Requires-Python",
+    "classifiers": "Classifier",
+    "dependencies": "Requires-Dist",
 }
+_ENTRY_POINT_GROUPS = {"scripts": "console_scripts", "gui-scripts": "gui_scripts"}
+_CONTENT_TYPES = {".md": "text/markdown", ".rst": "text/x-rst"}
+_TOML_TOKEN = re.compile(
+    r"""\s+|\#.*|(?P<token>\"{3}(?:\\[\s\S]|[^\\])*?\"{3}|'{3}[\s\S]*?'{3}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|[\w+-]+|\S)"""
+)
 
 
 def build_wheel(wheel_directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
@@ -42,6 +52,8 @@ def build_editable(wheel_directory: str, config_settings: object = None, metadat
 
 def build_sdist(sdist_directory: str, config_settings: object = None) -> str:
     paths = [Path("pyproject.toml"), _SOURCE / "lockd_build.py", *(_SOURCE / name for name in _MODULES.values())]
+    project = _read_project()
+    paths += _license_files(project) + [Path(t["file"]) for t in _text_tables(project).values() if "file" in t]
     files = {path.as_posix(): path.read_bytes() for path in paths}
     files["PKG-INFO"] = _metadata()
     name = _release() + ".tar.gz"
@@ -61,6 +73,10 @@ def _write_wheel(directory: str, files: dict[str, bytes]) -> str:
         f"{info}/METADATA": _metadata(),
         f"{info}/WHEEL": b"Wheel-Version: 1.0\nGenerator: lockd_build\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
     }
+    project = _read_project()
+    files.update({f"{info}/licenses/{path.as_posix()}": path.read_bytes() for path in _license_files(project)})
+    if entry_points := _entry_points(project):
+        files[f"{info}/entry_points.txt"] = entry_points.encode()
     record = "".join(f"{path},sha256={_digest(content)},{len(content)}\n" for path, content in files.items())
     files[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
     name = _release() + "-py3-none-any.whl"
@@ -83,23 +99,152 @@ def _release() -> str:
 
 def _metadata() -> bytes:
     project = _read_project()
-    fields = "".join(f"{field}: {project[key]}\n" for key, field in _METADATA_FIELDS.items())
-    return f"Metadata-Version: 2.2\n{fields}".encode()
+    lines = [f"{field}: " + value.replace("\n", "\n        ") for field, value in _metadata_fields(project)]
+    readme = _text_tables(project).get("readme")
+    return "\n".join(["Metadata-Version: 2.4", *lines, "", _text_of(readme) if readme else ""]).encode()
 
 
-def _read_project() -> dict[str, str]:
-    """Return the table [project] of pyproject.toml, with the version of lockd.py.
+def _metadata_fields(project: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the fields of the core metadata for a table [project] (PEP 621 and PEP 639)."""
+    for key, value in project.items():
+        if key in _PLAIN_FIELDS:
+            yield from ((_PLAIN_FIELDS[key], item) for item in ([value] if isinstance(value, str) else value))
+        elif key in ("authors", "maintainers"):
+            field = key[:-1].capitalize()
+            names = [person["name"] for person in value if "email" not in person]
+            emails = [formataddr((person.get("name"), person["email"])) for person in value if "email" in person]
+            yield from ((f, ", ".join(items)) for f, items in ((field, names), (field + "-email", emails)) if items)
+        elif key == "keywords":
+            yield "Keywords", ",".join(value)
+        elif key == "urls":
+            yield from (("Project-URL", f"{label}, {url}") for label, url in value.items())
+        elif key == "license":
+            yield ("License-Expression", value) if isinstance(value, str) else ("License", _text_of(value).strip())
+        elif key == "license-files":
+            yield from (("License-File", path.as_posix()) for path in _license_files(project))
+        elif key == "readme":
+            readme = _text_tables(project)["readme"]
+            suffix = Path(readme.get("file", "")).suffix.lower()
+            yield "Description-Content-Type", readme.get("content-type", _CONTENT_TYPES.get(suffix, "text/plain"))
+        elif key == "optional-dependencies":
+            for extra, requirements in value.items():
+                yield "Provides-Extra", extra
+                yield from (("Requires-Dist", _with_extra(requirement, extra)) for requirement in requirements)
+        elif key not in ("dynamic", "entry-points", *_ENTRY_POINT_GROUPS):
+            raise ValueError(f"pyproject.toml: {key} is not a field of [project]")
 
-    Python before 3.11 cannot parse TOML, so only plain strings are supported.
-    """
+
+def _with_extra(requirement: str, extra: str) -> str:
+    package, _, marker = requirement.partition(";")
+    return f"{package.strip()} ; " + (f"({marker.strip()}) and " if marker else "") + f'extra == "{extra}"'
+
+
+def _text_tables(project: dict[str, Any]) -> dict[str, dict[str, str]]:
+    """Return the fields that have a text or name its file."""
+    readme = project.get("readme")
+    fields = {"readme": {"file": readme} if isinstance(readme, str) else readme, "license": project.get("license")}
+    return {key: table for key, table in fields.items() if isinstance(table, dict)}
+
+
+def _text_of(table: dict[str, str]) -> str:
+    return Path(table["file"]).read_text(encoding="utf-8") if "file" in table else table["text"]
+
+
+def _license_files(project: dict[str, Any]) -> list[Path]:
+    return sorted({path for pattern in project.get("license-files", []) for path in Path().glob(pattern)})
+
+
+def _entry_points(project: dict[str, Any]) -> str:
+    groups = {group: project[key] for key, group in _ENTRY_POINT_GROUPS.items() if key in project}
+    return "".join(
+        f"[{group}]\n" + "".join(f"{name} = {target}\n" for name, target in points.items())
+        for group, points in {**groups, **project.get("entry-points", {})}.items()
+    )
+
+
+def _read_project() -> dict[str, Any]:
+    """Return the table [project] of pyproject.toml, with the version of lockd.py."""
     source = (_SOURCE / "lockd.py").read_text(encoding="utf-8")
     (version,) = re.findall(r'^__version__ = "([^"]+)"', source, re.MULTILINE)
-    project = {"version": version}
-    table = Path("pyproject.toml").read_text(encoding="utf-8").partition("[project]\n")[2].partition("\n[")[0]
-    for line in table.splitlines():
-        match = re.fullmatch(r'([a-z-]+) = "([^"\\]*)"', line)
-        if match and match[1] in _METADATA_FIELDS:
-            project[match[1]] = match[2]
-        elif line not in ("", 'dynamic = ["version"]'):
-            raise ValueError(f"pyproject.toml: lockd_build.py does not support the line {line!r}")
-    return project
+    document = _TOMLParser(Path("pyproject.toml").read_text(encoding="utf-8-sig")).parse()
+    return {"version": version, **document["project"]}
+
+
+class _TOMLParser:
+    """Parses the tables, arrays and strings of TOML, for which Python before 3.11 has no module.
+
+    Numbers and booleans stay text, because [project] has none.
+    """
+
+    def __init__(self, text: str) -> None:
+        self._tokens = [match["token"] for match in _TOML_TOKEN.finditer(text) if match["token"]][::-1]
+
+    def parse(self) -> dict[str, Any]:
+        root: dict[str, Any] = {}
+        table = root
+        while self._tokens:
+            if not self._accept("["):
+                self._pair(table)
+            elif self._accept("["):  # an array of tables
+                parent, key = self._key(root)
+                table = {}
+                parent.setdefault(key, []).append(table)
+                self._expect("]", "]")
+            else:
+                parent, key = self._key(root)
+                table = parent.setdefault(key, {})
+                self._expect("]")
+        return root
+
+    def _pair(self, table: dict[str, Any]) -> None:
+        parent, key = self._key(table)
+        self._expect("=")
+        parent[key] = self._value()
+
+    def _key(self, table: dict[str, Any]) -> tuple[dict[str, Any], str]:
+        """Read a dotted key, and return the table that has its last part."""
+        key = self._text()
+        while self._accept("."):
+            child = table.setdefault(key, {})
+            table, key = child[-1] if isinstance(child, list) else child, self._text()
+        return table, key
+
+    def _value(self) -> Any:
+        if self._accept("["):
+            items = []
+            while not self._accept("]"):
+                items.append(self._value())
+                self._accept(",")
+            return items
+        if self._accept("{"):
+            table: dict[str, Any] = {}
+            while not self._accept("}"):
+                self._pair(table)
+                self._accept(",")
+            return table
+        text = self._text()
+        while self._accept("."):  # a number with a fraction
+            text += "." + self._text()
+        return text
+
+    def _text(self) -> str:
+        token = self._tokens.pop() if self._tokens else "the end"
+        if re.fullmatch(r"[\w+-]+", token):
+            return token
+        if len(token) < 2 or token[0] not in "'\"":
+            raise ValueError(f"pyproject.toml: expected a name or a value, but found {token}")
+        quotes = 3 if token[:3] == token[0] * 3 else 1
+        if quotes == 3 and token[3] == "\n":
+            token = token[:3] + token[4:]
+        return token[quotes:-quotes] if token[0] == "'" else str(ast.literal_eval(re.sub(r"\\\n\s*", "", token)))
+
+    def _accept(self, token: str) -> bool:
+        is_next = self._tokens[-1:] == [token]
+        if is_next:
+            self._tokens.pop()
+        return is_next
+
+    def _expect(self, *tokens: str) -> None:
+        for token in tokens:
+            if not self._accept(token):
+                raise ValueError(f"pyproject.toml: expected {token} before {self._tokens[-1:] or 'the end'}")
