@@ -209,3 +209,61 @@ func ExampleClient_Do() {
 	// weekly is held by 1
 	// <nil>
 }
+
+// Three replicas start a job, and one runs it.
+func ExampleClient_TryLockWith() {
+	c := client.New()
+	defer c.Close()
+	sendInvoices := func(context.Context) error {
+		fmt.Println("sent")
+		return nil
+	}
+	invoice := func(ctx context.Context) error {
+		l, err := c.TryLockWith(ctx, client.Options{Hold: time.Hour}, client.Exclusive("cron/invoices"))
+		if errors.Is(err, client.ErrHeld) {
+			return nil // another replica has done it
+		}
+		if err != nil {
+			return err
+		}
+		defer l.Unlock()
+		return sendInvoices(l.Context())
+	}
+	for range 3 {
+		if err := invoice(context.Background()); err != nil {
+			fmt.Println(err)
+		}
+	}
+	// Output: sent
+}
+
+// A leader publishes its address, and a follower watches it.
+func ExampleClient_LeadWith() {
+	c := client.New()
+	defer c.Close()
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	stopped := make(chan error)
+	schedule := func(ctx context.Context, _ uint64) error {
+		<-ctx.Done()
+		return nil
+	}
+	connectTo := func(address string) {
+		fmt.Println("following", address)
+		stop()
+	}
+	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
+	go func() { stopped <- c.LeadWith(ctx, options, "scheduler/leader", schedule) }()
+	for state, err := range c.Watch(ctx, "scheduler/leader") {
+		if err != nil {
+			break
+		}
+		if state.Held {
+			connectTo(state.Holders[0].Metadata["address"])
+		}
+	}
+	fmt.Println(<-stopped)
+	// Output:
+	// following 10.0.0.7:9000
+	// context canceled
+}

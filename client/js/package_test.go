@@ -22,12 +22,27 @@ const fetchIssues = (lock) => console.log("fetched", lock.mode);
 const transfer = (amount, tokens) => console.log("transferred", amount, tokens.length);
 const train = (slot) => console.log("trained on", slot);
 const runTests = (device) => console.log("tested on", device);
+const sendInvoices = () => console.log("invoiced");
+const connectTo = (address) => {
+  if (address) {
+    console.log("following", address);
+    process.exit();
+  }
+};
+const migrate = (token) => console.log("migrated", token > 0);
 const deploy = () => console.log("deployed");
 const schedule = (token, signal) => new Promise((resolve) => {
-  signal.addEventListener("abort", resolve);
+  signal.addEventListener("abort", () => {
+    resolve();
+    const metadata = { address: "10.0.0.8:9000" };
+    setImmediate(() => new Client().acquire("services/scheduler", { metadata, ttlMs: 2000 }));
+  });
   process.kill(process.pid, "SIGTERM");
 });
 `
+
+const checkInstallation = `find node_modules/lockd -name README.md | grep -q . &&
+node -p 'typeof require("lockd").Client'`
 
 // The commands of the page install the package offline, in a project outside the checkout.
 func TestInstalledPackage(t *testing.T) {
@@ -41,10 +56,22 @@ func TestInstalledPackage(t *testing.T) {
 		}
 	}
 	write("package.json", `{"private": true}`)
+	// This repository has the files that npm reads, so it also covers changes that are not committed.
+	shell.Script(`
+mkdir -p repository/client
+cp "$CHECKOUT/package.json" repository && cp -r "$CHECKOUT/client/js" repository/client
+git -C repository init -q && git -C repository add .
+git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -q -m test`)
+	repository := "file://" + shell.Dir + "/repository"
+	shell.Rewrite = strings.NewReplacer("https://git.example.com/infra/lockd.git", repository).Replace
 	examples := pagePrelude
 	for _, b := range manual.Blocks(t, "docs/javascript.md", "") {
 		if b.IsShell() {
+			shell.Script("rm -rf node_modules package-lock.json && echo {} > package.json")
 			shell.Run(b)
+			if out, _ := shell.Script(checkInstallation); out != "function\n" {
+				t.Errorf("after %s: got %q", b.Text(), out)
+			}
 		} else {
 			examples += b.Text()
 		}
@@ -55,10 +82,13 @@ func TestInstalledPackage(t *testing.T) {
 	t.Run("the examples run", func(t *testing.T) {
 		write("page.mjs", examples)
 		const rest = "read shared\nfetched permit\ntransferred 100 2\n" +
-			"trained on 0\ntested on pixel-7\ndeployed\nthe leader is page.mjs on "
+			"trained on 0\ntested on pixel-7\ndeployed\nmigrated true\nthe leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		if want := "saved report 1\ncleaned up\ncleaned up\n" + rest; !strings.HasPrefix(got, want) {
+		if want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\n" + rest; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
+		}
+		if !strings.HasSuffix(got, "following 10.0.0.8:9000\n") {
+			t.Errorf("got %q, want the leader's address", got)
 		}
 		node.Take("jobs/cleanup")
 		got = run(t, shell.Dir, env, "node", "page.mjs")

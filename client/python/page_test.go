@@ -25,11 +25,21 @@ transfer = lambda sender, receiver, amount: say("transferred", amount)
 train = lambda gpu: say("trained on", gpu)
 run_tests = lambda device: say("tested on", device)
 deploy = lambda: say("deployed")
+send_invoices = lambda: say("invoiced")
+connect_to = lambda address: (say("following", address), follower.close())
 clean_up = lambda: say("cleaned up")
-start_due_jobs = lambda fence: (say("scheduled"), client.close())
+follower = lockd.Client()
+def start_due_jobs(fence):
+    say("scheduled")
+    try:
+        follow(follower)
+    except lockd.ClientClosed:
+        client.close()
 `
 	for _, b := range manual.Blocks(t, "docs/python.md", "") {
-		if !b.IsShell() {
+		if strings.HasPrefix(b.Text(), "def follow") { // the leader calls it
+			source = b.Text() + source
+		} else if !b.IsShell() {
 			source += b.Text()
 		} else if reference := shell.Run(b); !strings.Contains(reference, "class LockLost") {
 			t.Errorf("pydoc does not describe the module:\n%s", reference)
@@ -37,12 +47,12 @@ start_due_jobs = lambda fence: (say("scheduled"), client.close())
 	}
 	p := n.start(t, source)
 	p.want("saved True", "saved True", "fetched", "trained on 0", "tested on pixel-7", "deployed")
-	p.want("transferred 100", "cleaned up", "False [] 0", "scheduled")
+	p.want("transferred 100", "cleaned up", "invoiced", "False [] 0", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
 	p.want("saved True", "saved True", "fetched", "trained on 0", "tested on pixel-7", "deployed")
 	p.want("transferred 100", "held by lockdtest.Take")
-	p.want("True ['lockdtest.Take'] 0", "scheduled")
+	p.want("True ['lockdtest.Take'] 0", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 }

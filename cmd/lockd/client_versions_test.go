@@ -10,6 +10,7 @@ import (
 func TestClientPackagesHaveTheVersionOfTheBinary(t *testing.T) {
 	number := strings.TrimPrefix(version, "v")
 	for path, want := range map[string]string{
+		"package.json":           `"version": "` + number + `"`,
 		"client/js/package.json": `"version": "` + number + `"`,
 		"client/python/lockd.py": `__version__ = "` + strings.Replace(number, "-dev", ".dev0", 1) + `"`,
 	} {

@@ -31,6 +31,7 @@ func TestGeneratedClientVariables(t *testing.T) {
 	rows = append(rows,
 		[]string{"`LOCKD_TOKEN`", "an access token; ignored if it is the fencing token of an outer `lockd run`"},
 		[]string{"`" + leaseVariable + "`", "the lease for `lockd keepalive` and `lockd release`"},
+		[]string{"`LOCKD_SHUFFLE_ADDRS`", "`1` uses the addresses in a random order"},
 		[]string{"`" + cli.EnvVariable("data-dir") + "`", "the local node's data directory"})
 	manual.Generated(t, referencePage, "variables", manual.Table(rows...))
 }
