@@ -86,6 +86,9 @@ func configuresClients(variable string) bool {
 	return strings.HasPrefix(name, "LOCKD_") || strings.HasSuffix(name, "_PROXY")
 }
 
+// ID returns the process ID of the adapter.
+func (p *Process) ID() int { return p.cmd.Process.Pid }
+
 // Stop kills the adapter, without closing its client.
 func (p *Process) Stop() {
 	if p.isStopped.Swap(true) {
