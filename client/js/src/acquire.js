@@ -1,7 +1,7 @@
 "use strict";
 
 const { randomUUID } = require("node:crypto");
-const { setMaxListeners } = require("node:events");
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
@@ -10,6 +10,7 @@ const { CALL_TIMEOUT_MS, isServed, pauseAfter } = require("./retry");
 const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Outcome} Outcome */
 /** @typedef {{node: import("./nodes").Node, sentAt: number}} OpenRequest */
 
@@ -17,6 +18,8 @@ const { withdraw } = require("./withdraw");
 const NO_RESPONSE_MS = 10000;
 // Well below the two minutes for which a cluster remembers that a key was superseded.
 const MAX_UNCONFIRMED_MS = 90000;
+// Ends a wait whose time is over while its request is probably in the queue, so that no refusal names the holders.
+const CUT_SHORT = Symbol("cut short");
 // Node fires a longer timer immediately.
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -39,20 +42,14 @@ class Acquisition {
     this.nodes = environment.transport.nodes;
     this.want = want;
     this.crowd = environment.transport.crowd;
-    /** @type {(grant: Grant) => void} */
-    this.resolve = () => {};
-    /** @type {(reason: unknown) => void} */
-    this.reject = () => {};
-    this.action = `lock ${want.names.join(", ")}`;
+    /** @type {{resolve: (grant: Grant) => void, reject: (reason: unknown) => void, unlink: () => void} | null} */
+    this.caller = null;
     this.plan = plan;
     this.request = this.buildRequest();
     /** Aborts when the acquisition is over. */
-    this.connections = new AbortController();
-    setMaxListeners(0, this.connections.signal);
+    this.connections = new Cancellation();
     /** @type {OpenRequest[]} The oldest first. */
     this.open = [];
-    /** Whether a request lasts longer than the wait. */
-    this.overshoots = false;
     /** @type {ReturnType<import("./gates").Gates["enter"]> | null} Allows a second request once it is inside. */
     this.spare = null;
     /** @type {((wasServed: boolean) => void) | null} Ends the turn of a try, which lasts while it has open requests. */
@@ -71,27 +68,36 @@ class Acquisition {
     this.servedAt = now();
     /** @type {Record<string, NodeJS.Timeout>} */
     this.timers = {};
-    this.cancelTimeout = () => {};
+    /** @type {(() => void) | null} */
+    this.cancelTimeout = null;
+  }
+
+  /** @private */
+  get action() {
+    return `lock ${this.want.names.join(", ")}`;
   }
 
   /**
-   * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
+   * @param {Signal} signal of this call alone; it rejects the wait with its reason
+   * @param {((wasServed: boolean) => void) | null} [endTurn] of a try that has its first turn already
    * @returns {Promise<Grant>}
    */
-  run(signal) {
-    const cancel = () => this.giveUp(signal.reason);
+  run(signal, endTurn = null) {
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
-      [this.resolve, this.reject] = [resolve, reject];
+      this.endTurn = endTurn;
+      const cancel = () => this.giveUp(signal.reason);
       signal.addEventListener("abort", cancel);
-      const timeOut = () => this.giveUp((this.refusal || this.log).toError(this.action));
+      this.caller = { resolve, reject, unlink: () => signal.removeEventListener("abort", cancel) };
       const timeoutMs = this.plan.end + NO_RESPONSE_MS - now();
-      this.cancelTimeout = this.plan.requestWaitMs === 0
-        ? this.crowd.setTimeout(timeOut, timeoutMs, this.log)
-        : setPatientTimeout(timeOut, timeoutMs);
-      this.setTimer("end", this.plan.end, () => this.refusal && this.overshoots && timeOut());
+      this.cancelTimeout = setPatientTimeout(() => this.timeOut(), timeoutMs);
       this.sendInTurn();
-    }).finally(() => signal.removeEventListener("abort", cancel));
+    });
+  }
+
+  /** @private */
+  timeOut() {
+    this.giveUp((this.refusal || this.log).toError(this.action));
   }
 
   /** @private */
@@ -119,15 +125,11 @@ class Acquisition {
   }
 
   /** @private */
-  async sendInTurn() {
-    if (this.plan.requestWaitMs === 0 && !this.endTurn) {
-      // Tries have lines of their own, so that a release does not wait behind all of them.
-      this.endTurn = await this.crowd.takeTurn(`${this.request.namespace}/acquire`, this.connections.signal);
-    }
-    if (this.connections.signal.aborted) {
-      this.leaveTurn(false);
-    } else {
+  sendInTurn() {
+    if (this.plan.requestWaitMs > 0 || this.endTurn) {
       this.sendRequest();
+    } else {
+      this.endTurn = this.crowd.takeTurn(lineOfTry(this.want), () => this.sendRequest());
     }
   }
 
@@ -141,11 +143,8 @@ class Acquisition {
   }
 
   /** @private */
-  async sendWithSpare() {
-    this.spare = this.crowd.spares.enter();
-    if (await this.spare.admitted() && this.open.length === 1) {
-      this.sendRequest();
-    }
+  sendWithSpare() {
+    this.spare = this.crowd.spares.enter("", () => this.open.length === 1 && this.sendRequest());
   }
 
   /**
@@ -170,11 +169,18 @@ class Acquisition {
     if (!mayHaveTwo && !this.spare && !this.timers.spare && secondAt < Infinity) {
       this.setTimer("spare", secondAt, () => this.sendWithSpare());
     }
-    this.overshoots = this.overshoots || this.plan.overshoots(sent.sentAt);
+    if (this.plan.overshoots(sent.sentAt) && !this.timers.end) {
+      this.setTimer("end", this.plan.end, () => this.refusal && this.timeOut());
+    }
+    if (this.plan.overshoots(sent.sentAt) && this.plan.requestWaitMs > 0 && !this.want.supersede) {
+      const at = Math.max(this.plan.end, sent.sentAt + CALL_TIMEOUT_MS);
+      const cut = () => this.giveUp(this.refusal ? this.refusal.toError(this.action) : CUT_SHORT);
+      this.setTimer("cut", at, () => this.open.includes(sent) && cut());
+    }
     this.open.push(sent);
-    this.environment.transport.send(sent.node, request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, connections.signal)
+    this.environment.transport.send(sent.node, request, this.plan.requestWaitMs + CALL_TIMEOUT_MS, connections)
       .then((outcome) => {
-        if (request === this.request && !connections.signal.aborted) {
+        if (request === this.request && !connections.aborted) {
           this.open.splice(this.open.indexOf(sent), 1);
           if (this.open.length === 0) {
             clearTimeout(this.timers.request); // a second request is no longer due, and a retry plans its own time
@@ -225,9 +231,12 @@ class Acquisition {
       // A retry shows whether the grant still stands.
       this.handleFailure(new Failure(node, 0, { detail: "the grant arrived too late to be relied on" }), sentAt);
     } else {
-      this.nodes.prefer(node); // the current node may be one that hangs
+      // These nodes have sat on an earlier request for a free lock.
+      const overtaken = this.open.filter((other) => other.sentAt < sentAt && !outcome.body.waited_ms);
+      overtaken.forEach((other) => this.nodes.noteFailure(other.node));
+      this.nodes.prefer(node);
       this.stop();
-      this.resolve(grant);
+      this.caller?.resolve(grant);
     }
   }
 
@@ -338,7 +347,7 @@ class Acquisition {
    * @param {boolean} [isRefused] whether the cluster has just confirmed that the key has no grant
    */
   giveUp(reason, isRefused = false) {
-    if (this.connections.signal.aborted) {
+    if (this.connections.aborted) {
       return;
     }
     this.stop();
@@ -349,17 +358,27 @@ class Acquisition {
       this.withdrawal = withdrawal;
       this.environment.addCleanup(withdrawal);
     }
-    this.reject(reason);
+    this.caller?.reject(reason);
   }
 
   /** @private */
   stop() {
     Object.values(this.timers).forEach(clearTimeout);
-    this.cancelTimeout();
+    this.cancelTimeout?.();
+    this.caller?.unlink();
     this.spare?.leave();
     this.leaveTurn(false);
     this.connections.abort();
   }
 }
 
-module.exports = { Acquisition, NO_RESPONSE_MS };
+/**
+ * Tries have lines of their own, so that a release does not wait behind all of them.
+ * @param {import("./grant").Want} want
+ * @returns {string}
+ */
+function lineOfTry(want) {
+  return `${want.locks[0].namespace}/acquire`;
+}
+
+module.exports = { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry };

@@ -30,44 +30,31 @@ class Client {
    */
   async request(names, optionsOrCallback, lastArgument) {
     const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
-    checkOptions(options, REQUEST_OPTIONS);
-    const session = this[SESSION];
-    return await session.run(options.signal, async (signal) => {
-      let grant;
-      try {
-        grant = await session.acquire(names, options, signal);
-      } catch (error) {
-        if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
-          // The declarations require a callback that accepts null in this case.
-          return await /** @type {(lock: Lock | null) => T} */ (callback)(null);
-        }
-        throw error;
-      }
-      return await session.hold(grant, callback, signal);
-    });
+    // The declarations require a callback that accepts null if the lock may be unavailable.
+    const call = /** @type {(lock: Lock | null) => T} */ (callback);
+    return await runWithGrant(this[SESSION], names, options, (grant) => call(grant && grant.toLock()));
   }
 
   /**
    * @param {import("../lockd").Names} names
    * @param {import("../lockd").RequestOptions} [options]
+   * @param {unknown[]} rest
    * @returns {Promise<any>} a HeldLock, or with ifAvailable possibly null
    */
-  acquire(names, options = {}) {
+  acquire(names, options = {}, ...rest) {
     return new Promise((resolve, reject) => {
-      const released = this.request(names, options, (/** @type {Lock | null} */ lock) => new Promise((finish) => {
-        if (!lock) {
-          resolve(null);
-          finish(undefined);
-          return;
-        }
+      if ([options, ...rest].some((argument) => typeof argument === "function")) {
+        throw new TypeError("acquire takes no callback: use request");
+      }
+      const released = runWithGrant(this[SESSION], names, options, (grant) => grant ? new Promise((finish) => {
         // The client cannot know when the work has stopped, so after close() or a loss it releases what is left.
-        lock.signal.addEventListener("abort", finish);
+        grant.work.addEventListener("abort", () => finish(undefined));
         const release = async () => {
           finish(undefined);
           await released;
         };
-        resolve(Object.freeze({ ...lock, release, [ASYNC_DISPOSE]: release }));
-      }));
+        resolve(grant.toLock({ release, [ASYNC_DISPOSE]: release }));
+      }) : resolve(null));
       released.catch(reject); // after the grant, release() reports it
     });
   }
@@ -117,6 +104,31 @@ class Client {
   close() {
     return this[SESSION].close();
   }
+}
+
+/**
+ * Waits for locks, and holds them until the callback has settled.
+ * @template T
+ * @param {Session} session
+ * @param {import("../lockd").Names} names
+ * @param {import("../lockd").RequestOptions} options
+ * @param {(grant: import("./grant").Grant | null) => T} callback gets null if ifAvailable finds a lock held
+ * @returns {Promise<Awaited<T>>}
+ */
+function runWithGrant(session, names, options, callback) {
+  checkOptions(options, REQUEST_OPTIONS);
+  return session.run(options.signal, /** @returns {Promise<Awaited<T>>} */ async (signal) => {
+    let grant;
+    try {
+      grant = await session.acquire(names, options, signal);
+    } catch (error) {
+      if (options.ifAvailable && error instanceof LockHeldError && !signal.aborted) {
+        return await callback(null);
+      }
+      throw error;
+    }
+    return await session.hold(grant, callback, signal);
+  });
 }
 
 /**

@@ -34,39 +34,34 @@ class Crowd {
   }
 
   /**
-   * Waits until a request that does not wait may be sent.
+   * Queues a request that does not wait.
    * @param {string} line requests of one line cannot take all turns
-   * @param {AbortSignal} signal
-   * @returns {Promise<((wasServed: boolean) => void) | null>} ends the turn; null if the signal has aborted
+   * @param {() => void} onTurn is called when the request may be sent
+   * @returns {(wasServed: boolean) => void} ends the turn, or the wait for it
    */
-  async takeTurn(line, signal) {
-    const tickets = [this.lines.enter(line)];
-    if (await tickets[0].admitted(signal)) {
-      tickets.push(this.shortRequests.enter());
-      await tickets[1].admitted(signal);
-    }
-    const endTurn = (/** @type {boolean} */ wasServed) => {
+  takeTurn(line, onTurn) {
+    /** @type {ReturnType<Gates["enter"]> | null} */
+    let turn = null;
+    const place = this.lines.enter(line, () => {
+      turn = this.shortRequests.enter("", onTurn);
+    });
+    return (wasServed) => {
       this.servedAt = wasServed ? now() : this.servedAt;
-      tickets.forEach((ticket) => ticket.leave());
+      turn?.leave();
+      place.leave();
     };
-    if (signal.aborted) {
-      endTurn(false);
-      return null;
-    }
-    return endTurn;
   }
 
   /**
-   * Starts the timeout of a call. It is extended while the call has had no failure and the turns keep moving, because
-   * the call is then only behind others of its client.
+   * Starts the timeout of a wait for a turn. It is extended while the turns keep moving, because the call is then only
+   * behind others of its client.
    * @param {() => void} callback
    * @param {number} ms
-   * @param {import("./failure").FailureLog} log of the call
    * @returns {() => void} cancels the timeout
    */
-  setTimeout(callback, ms, log) {
+  setTimeout(callback, ms) {
     const expire = () => {
-      if (log.latest.size === 0 && now() - this.servedAt < PROGRESS_MS) {
+      if (now() - this.servedAt < PROGRESS_MS) {
         cancel = setPatientTimeout(expire, PROGRESS_MS);
       } else {
         callback();

@@ -1,41 +1,48 @@
 "use strict";
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {{inside: number, waiting: Set<Ticket>}} Gate */
 
 /** A place at a gate: first in its queue, and then inside. */
 class Ticket {
-  /** @param {(ticket: Ticket) => void} onLeave */
-  constructor(onLeave) {
-    this.onLeave = onLeave;
+  /**
+   * @param {Gates} gates
+   * @param {string} key
+   * @param {() => void} onAdmission
+   */
+  constructor(gates, key, onAdmission) {
+    this.gates = gates;
+    this.key = key;
+    this.onAdmission = onAdmission;
     this.isInside = false;
     this.hasLeft = false;
-    this.wake = () => {};
   }
 
   /**
-   * Waits until the ticket is inside or has left. Call it at most once.
-   * @param {AbortSignal} [signal] makes a ticket that still waits leave
+   * Waits until the ticket is inside, in place of onAdmission.
+   * @param {Signal} signal ends the wait
    * @returns {Promise<boolean>} whether it is inside
    */
-  async admitted(signal) {
-    if (!this.isInside && !this.hasLeft && !(signal && signal.aborted)) {
-      const leave = () => this.leave();
-      signal?.addEventListener("abort", leave);
-      await new Promise((resolve) => {
-        this.wake = () => resolve(undefined);
-      });
-      signal?.removeEventListener("abort", leave);
-    }
-    return this.isInside;
+  admitted(signal) {
+    return new Promise((resolve) => {
+      const wake = () => {
+        signal.removeEventListener("abort", wake);
+        resolve(this.isInside);
+      };
+      this.onAdmission = wake;
+      signal.addEventListener("abort", wake);
+      if (this.isInside || signal.aborted) {
+        wake();
+      }
+    });
   }
 
   /** Gives up the place. Further calls do nothing. */
   leave() {
     if (!this.hasLeft) {
       this.hasLeft = true;
-      this.onLeave(this);
+      this.gates.remove(this);
       this.isInside = false;
-      this.wake();
     }
   }
 }
@@ -50,23 +57,28 @@ class Gates {
   }
 
   /**
-   * @param {string} [key]
+   * @param {string} key
+   * @param {() => void} [onAdmission] is called soon after the ticket is inside, unless it has left
    * @returns {Ticket} which must leave
    */
-  enter(key = "") {
+  enter(key, onAdmission = () => {}) {
     const gate = this.byKey.get(key) || { inside: 0, waiting: new Set() };
     this.byKey.set(key, gate);
-    const ticket = new Ticket((leaving) => {
-      gate.inside -= leaving.isInside ? 1 : 0;
-      gate.waiting.delete(leaving);
-      this.admitNext(gate);
-      if (gate.inside === 0) {
-        this.byKey.delete(key);
-      }
-    });
+    const ticket = new Ticket(this, key, onAdmission);
     gate.waiting.add(ticket);
     this.admitNext(gate);
     return ticket;
+  }
+
+  /** @param {Ticket} ticket */
+  remove(ticket) {
+    const gate = /** @type {Gate} */ (this.byKey.get(ticket.key));
+    gate.inside -= ticket.isInside ? 1 : 0;
+    gate.waiting.delete(ticket);
+    this.admitNext(gate);
+    if (gate.inside === 0) {
+      this.byKey.delete(ticket.key);
+    }
   }
 
   /**
@@ -79,7 +91,7 @@ class Gates {
       gate.waiting.delete(next);
       gate.inside++;
       next.isInside = true;
-      next.wake();
+      queueMicrotask(() => next.isInside && next.onAdmission());
     }
   }
 }

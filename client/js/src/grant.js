@@ -1,5 +1,6 @@
 "use strict";
 
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
@@ -60,7 +61,9 @@ class Grant {
     this.isLeaseGone = false;
     /** Whether the callback has settled. From then on, the deadline no longer matters. */
     this.isFinished = false;
-    this.work = new AbortController();
+    this.work = new Cancellation();
+    /** @type {AbortSignal | null} That of the callback, which is made only if it is used. */
+    this.signal = null;
   }
 
   /**
@@ -136,20 +139,47 @@ class Grant {
 
   /**
    * Returns what the callback sees, which does not include the lease's secret.
+   * @param {object} [methods] to add
    * @returns {import("../lockd").Lock}
    */
-  toLock() {
+  toLock(methods) {
     const names = Object.freeze([...this.want.names]);
     const tokens = Object.freeze(this.locks.map(({ token }) => token));
-    const signal = checkBeforeReads(this.work.signal, () => this.check(now()));
     const slots = Object.freeze(this.slots);
     const resources = Object.freeze(this.resources);
-    return Object.freeze({
-      name: names[0], names, mode: this.want.mode, token: tokens[0], tokens, signal,
-      slot: slots[0], slots, resource: resources[0], resources,
-    });
+    const lock = {
+      name: names[0], names, mode: this.want.mode, token: tokens[0], tokens,
+      slot: slots[0], slots, resource: resources[0], resources, ...methods,
+    };
+    grants.set(lock, this);
+    return /** @type {import("../lockd").Lock} */ (Object.freeze(Object.defineProperty(lock, "signal", SIGNAL)));
+  }
+
+  /** @returns {AbortSignal} */
+  getSignal() {
+    if (!this.signal) {
+      const controller = new AbortController();
+      const abort = () => controller.abort(this.work.reason);
+      if (this.work.aborted) {
+        abort();
+      }
+      this.work.addEventListener("abort", abort);
+      this.signal = checkBeforeReads(controller.signal, () => this.check(now()));
+    }
+    return this.signal;
   }
 }
+
+/** @type {WeakMap<object, Grant>} By lock. */
+const grants = new WeakMap();
+
+// All locks share this descriptor, so that they also share their shape in the engine.
+const SIGNAL = {
+  enumerable: true,
+  get() {
+    return grants.get(this)?.getSignal();
+  },
+};
 
 /**
  * Makes a signal call `check` before it reports its state. No timer fires while the event loop is blocked, and timers

@@ -1,9 +1,12 @@
 "use strict";
 
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockdError } = require("./errors");
 const { isObject } = require("./settings");
 const { link, sleep } = require("./signals");
+
+/** @typedef {import("./cancellation").Signal} Signal */
 
 // A callback that only starts the leader's work and returns gives the leadership up immediately, and would be called
 // hundreds of times a second. After a few brief terms in a row, lead warns, and pauses between terms.
@@ -17,27 +20,27 @@ const BRIEF_TERM_PAUSE_MS = 1000;
  * @param {string} name
  * @param {import("../lockd").LeadOptions} options
  * @param {(lock: import("../lockd").Lock) => unknown} callback
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @returns {Promise<void>}
  */
 async function lead(session, name, options, callback, signal) {
   let briefTerms = 0;
   while (!signal.aborted) {
     // A controller for each term, so that listeners do not pile up on the signal.
-    const term = new AbortController();
+    const term = new Cancellation();
     const unlink = link(signal, term);
     let grant;
     try {
-      grant = await session.acquire([name], options, term.signal);
-      link(term.signal, grant.work);
-      await session.hold(grant, async (lock) => {
+      grant = await session.acquire([name], options, term);
+      link(term, grant.work);
+      await session.hold(grant, async (held) => {
         const began = now();
         try {
-          await callback(lock);
+          await callback(held.toLock());
         } finally {
           briefTerms = now() - began < BRIEF_TERM_MS ? briefTerms + 1 : 0;
         }
-      }, term.signal);
+      }, term);
     } catch (error) {
       const isLost = grant !== undefined && grant.lost !== null;
       if (!isLost && !isAbortOf(signal, error)) {
@@ -59,7 +62,7 @@ async function lead(session, name, options, callback, signal) {
 
 /**
  * Reports whether an error only says that the signal has aborted. Node's APIs wrap the reason in an AbortError.
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @param {unknown} error
  * @returns {boolean}
  */

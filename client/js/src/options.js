@@ -28,7 +28,11 @@ const callable = [(value) => typeof value === "function", "a function"];
 /** @type {Rule} */
 const signal = [(value) => isObject(value) && typeof value.addEventListener === "function", "an AbortSignal"];
 /** @type {Rule} */
-const metadata = [(value) => isObject(value) && Object.values(value).every(isString), "an object of strings"];
+const metadata = [
+  // A Map has no properties, and would be sent as {}.
+  (value) => isObject(value) && !(Symbol.iterator in value) && Object.values(value).every(isString),
+  "a plain object of strings",
+];
 /** @type {Rule} */
 const ttlMs = [(value) => typeof value === "number" && value >= 1000 && value <= DAY_MS, `from 1000 to ${DAY_MS}`];
 

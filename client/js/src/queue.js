@@ -1,47 +1,89 @@
 "use strict";
 
-const { Acquisition } = require("./acquire");
+const { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry } = require("./acquire");
 const { now } = require("./clock");
 const { LockHeldError } = require("./errors");
+const { FailureLog } = require("./failure");
 const { withTimeout } = require("./signals");
 const { WaitPlan } = require("./wait-plan");
+
+/** @typedef {import("./cancellation").Signal} Signal */
 
 /**
  * Waits for locks, within the bounds of the client's crowd.
  * @param {import("./acquire").Environment} environment
  * @param {import("./grant").Want} want
- * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
+ * @param {Signal} signal of this call alone; it rejects the wait with its reason
  * @returns {Promise<import("./grant").Grant>}
  */
 async function acquireInTurn(environment, want, signal) {
   const { crowd } = environment.transport;
   const end = now() + want.waitMs;
-  const attempt = (plan = new WaitPlan(now(), end)) => new Acquisition(environment, want, plan).run(signal);
   if (want.waitMs === 0) {
-    return attempt();
+    return tryInTurn(environment, want, end, signal);
   }
   const [{ namespace, lock }] = want.locks;
   const seat = want.locks.length === 1 ? crowd.seats.enter(`${namespace}/${lock}`) : null;
   if (seat && !seat.isInside && !(await withTimeout(want.waitMs, signal, (bounded) => seat.admitted(bounded)))) {
     seat.leave();
-    return attempt(WaitPlan.tryUntil(now())); // which shows who holds the lock, or that no node responds
+    return tryInTurn(environment, want, end, signal); // which shows who holds the lock, or that no node responds
   }
   crowd.waits++;
   try {
     if (crowd.waits > crowd.manyWaits) {
       try {
-        return await attempt(WaitPlan.tryUntil(end));
+        return await tryInTurn(environment, want, end, signal);
       } catch (error) {
         if (!(error instanceof LockHeldError) || now() >= end) {
           throw error;
         }
       }
     }
-    return await attempt();
+    const acquisition = new Acquisition(environment, want, new WaitPlan(now(), end));
+    return await acquisition.run(signal).catch(async (reason) => {
+      if (reason !== CUT_SHORT) {
+        throw reason;
+      }
+      await acquisition.withdrawal; // or the try could be refused because of the call's own grant
+      return tryInTurn(environment, want, end, signal);
+    });
   } finally {
     crowd.waits--;
     seat?.leave();
   }
+}
+
+/**
+ * Tries the locks without waiting for them. The Acquisition is made only when its turn has come, because thousands of
+ * calls may be queued.
+ * @param {import("./acquire").Environment} environment
+ * @param {import("./grant").Want} want
+ * @param {number} end of the call's wait, until which failures are retried
+ * @param {Signal} signal
+ * @returns {Promise<import("./grant").Grant>}
+ */
+function tryInTurn(environment, want, end, signal) {
+  const { crowd } = environment.transport;
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted();
+    const stopWaiting = () => {
+      cancelTimeout();
+      signal.removeEventListener("abort", giveUp);
+    };
+    const giveUp = () => {
+      stopWaiting();
+      endTurn(false);
+      reject(signal.aborted ? signal.reason : new FailureLog().toError(`lock ${want.names.join(", ")}`));
+    };
+    const cancelTimeout = crowd.setTimeout(giveUp, end + NO_RESPONSE_MS - now());
+    const endTurn = crowd.takeTurn(lineOfTry(want), () => {
+      stopWaiting();
+      // After a long queue, the nodes still get some time.
+      const plan = WaitPlan.tryUntil(Math.max(end, now() - NO_RESPONSE_MS / 2));
+      resolve(new Acquisition(environment, want, plan).run(signal, endTurn));
+    });
+    signal.addEventListener("abort", giveUp);
+  });
 }
 
 module.exports = { acquireInTurn };

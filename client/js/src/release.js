@@ -16,12 +16,12 @@ const MAX_TIMEOUT_MS = 10000;
  * @param {import("./grant").Grant} grant
  * @returns {Promise<import("./errors").LockdError | null>} why the release is unconfirmed; the lease then expires
  */
-async function release(transport, grant) {
+function release(transport, grant) {
   if (grant.isLeaseGone) {
-    return null;
+    return Promise.resolve(null);
   }
-  const problems = await Promise.all(buildRequests(grant).map((request) => send(transport, grant, request)));
-  return problems.find(Boolean) || null;
+  const sends = buildRequests(grant).map((request) => send(transport, grant, request));
+  return sends.length === 1 ? sends[0] : Promise.all(sends).then((problems) => problems.find(Boolean) || null);
 }
 
 /**

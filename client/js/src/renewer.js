@@ -1,10 +1,12 @@
 "use strict";
 
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { Failure, FailureLog } = require("./failure");
 const { CALL_TIMEOUT_MS, pauseAfter, sendHedged, sendWithin } = require("./retry");
 const { isObject } = require("./settings");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
 /** @typedef {import("./nodes").Node} Node */
 
@@ -20,7 +22,7 @@ const MAX_BATCH = 1000;
 /** Renews some of the grants, with its own requests, pauses and node. */
 class Lane {
   constructor() {
-    /** @type {AbortController | null} Of the open request. */
+    /** @type {Cancellation | null} Of the open request. */
     this.request = null;
     this.failuresInRow = 0;
     this.retryAt = 0;
@@ -28,10 +30,10 @@ class Lane {
     this.node = null;
   }
 
-  /** @returns {AbortSignal} */
+  /** @returns {Signal} */
   beginRequest() {
-    this.request = new AbortController();
-    return this.request.signal;
+    this.request = new Cancellation();
+    return this.request;
   }
 
   /** Cancels the open request, if there is one. */
@@ -142,7 +144,7 @@ class Renewer {
     const { locks: [{ namespace }], ttlMs } = grant.want;
     const path = `/v1/leases/${encodeURIComponent(grant.lease)}/keepalive`;
     const request = { path, namespace, body: { ttl: `${ttlMs}ms` } };
-    sendWithin(this.transport, request, ttlMs / 3, grant.work.signal).then((outcome) => {
+    sendWithin(this.transport, request, ttlMs / 3, grant.work).then((outcome) => {
       grant.shortenAt = now() + ttlMs / 3;
       if (!(outcome instanceof FailureLog)) {
         const { node, sentAt, failure, body } = outcome;

@@ -1,9 +1,11 @@
 "use strict";
 
+const { Cancellation } = require("./cancellation");
 const { FailureLog } = require("./failure");
 const { link, sleep } = require("./signals");
 const { setPatientTimeout } = require("./timers");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Transport} Transport */
 /** @typedef {import("./transport").Request} Request */
 /** @typedef {import("./transport").Outcome} Outcome */
@@ -47,13 +49,13 @@ function isServed({ failure }) {
  * @param {import("./nodes").Node} node
  * @param {Request} request
  * @param {number} timeoutMs of each of them
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @param {(outcome: Outcome) => boolean} [isFinal] whether an outcome is good enough to cancel the other request
  * @returns {Promise<Outcome>} the first final outcome, or else the last one
  */
 function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isServed) {
   return new Promise((resolve) => {
-    const requests = new AbortController();
+    const requests = new Cancellation();
     const unlink = link(signal, requests);
     let open = 0;
     let isDone = false;
@@ -61,7 +63,7 @@ function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isSer
     let best = null;
     const send = async (/** @type {import("./nodes").Node} */ to, /** @type {boolean} */ isSecond) => {
       open++;
-      const outcome = await transport.send(to, request, timeoutMs, requests.signal);
+      const outcome = await transport.send(to, request, timeoutMs, requests);
       open--;
       best = outcome.failure && !isFinal(outcome) && best ? best : outcome;
       if (isDone || (open > 0 && !isFinal(outcome))) {
@@ -86,18 +88,41 @@ function sendHedged(transport, node, request, timeoutMs, signal, isFinal = isSer
 }
 
 /**
+ * Waits until a request may be sent, or until the signal aborts.
+ * @param {import("./crowd").Crowd} crowd
+ * @param {string} line
+ * @param {Signal} signal
+ * @returns {Promise<(wasServed: boolean) => void>} ends the turn
+ */
+function awaitTurn(crowd, line, signal) {
+  return new Promise((resolve) => {
+    const endTurn = crowd.takeTurn(line, wake);
+    signal.addEventListener("abort", wake);
+    function wake() {
+      signal.removeEventListener("abort", wake);
+      resolve(endTurn);
+    }
+  });
+}
+
+/**
  * Retries a request that does not wait until a node serves or refuses it.
  * @param {Transport} transport
  * @param {Request} request must be safe to retry
- * @param {AbortSignal} signal
- * @param {FailureLog} [log]
+ * @param {Signal} signal
+ * @param {() => void} [onFirstTurn]
  * @returns {Promise<Outcome | FailureLog>} the failures if the signal has aborted first
  */
-async function sendUntilServed(transport, request, signal, log = new FailureLog()) {
+async function sendUntilServed(transport, request, signal, onFirstTurn) {
+  const log = new FailureLog();
   for (let failures = 1; !signal.aborted; failures++) {
-    const endTurn = await transport.crowd.takeTurn(request.namespace || "", signal);
-    if (!endTurn) {
+    const endTurn = await awaitTurn(transport.crowd, request.namespace || "", signal);
+    if (signal.aborted) {
+      endTurn(false);
       break;
+    }
+    if (failures === 1) {
+      onFirstTurn?.();
     }
     const outcome = await sendHedged(transport, transport.nodes.choose(), request, CALL_TIMEOUT_MS, signal);
     endTurn(isServed(outcome));
@@ -113,19 +138,21 @@ async function sendUntilServed(transport, request, signal, log = new FailureLog(
 }
 
 /**
- * Like sendUntilServed, with a timeout that allows for the client's other requests.
+ * Like sendUntilServed, with a timeout that starts again when the request's turn has come.
  * @param {Transport} transport
  * @param {Request} request
  * @param {number} timeoutMs
- * @param {AbortSignal} [signal]
+ * @param {Signal} [signal]
  * @returns {Promise<Outcome | FailureLog>}
  */
 async function sendWithin(transport, request, timeoutMs, signal) {
-  const controller = new AbortController();
-  const log = new FailureLog();
+  const controller = new Cancellation();
   const unlink = link(signal, controller);
-  const cancel = transport.crowd.setTimeout(() => controller.abort(), timeoutMs, log);
-  const outcome = await sendUntilServed(transport, request, controller.signal, log);
+  let cancel = transport.crowd.setTimeout(() => controller.abort(), timeoutMs);
+  const outcome = await sendUntilServed(transport, request, controller, () => {
+    cancel();
+    cancel = setPatientTimeout(() => controller.abort(), timeoutMs);
+  });
   cancel();
   unlink();
   return outcome;

@@ -4,6 +4,7 @@ const dns = require("node:dns");
 const os = require("node:os");
 const path = require("node:path");
 const { parseAddresses } = require("./addresses");
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { ClusterCheck } = require("./cluster");
 const { tlsSource, tokenSource } = require("./credentials");
@@ -20,7 +21,7 @@ const { link } = require("./signals");
 const { SupersedeOrder } = require("./supersede");
 const { Transport } = require("./transport");
 
-/** @typedef {import("../lockd").Lock} Lock */
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Grant} Grant */
 
 const DEFAULT_TTL_MS = 30000;
@@ -53,7 +54,7 @@ class Session {
     this.supersedeOrder = new SupersedeOrder(this.environment);
     /** @type {Map<number, Renewer>} */
     this.renewers = new Map();
-    /** @type {Set<AbortController>} What close() aborts. */
+    /** @type {Set<Cancellation>} What close() aborts. */
     this.controllers = new Set();
     /** @type {Set<Promise<unknown>>} What close() waits for. They never reject. */
     this.tasks = new Set();
@@ -64,34 +65,37 @@ class Session {
   /**
    * Runs a call with a signal that aborts with the caller's, or on close().
    * @template T
-   * @param {AbortSignal | undefined} callerSignal
-   * @param {(signal: AbortSignal) => Promise<T>} call
+   * @param {Signal | undefined} callerSignal
+   * @param {(signal: Signal) => Promise<T>} call must not throw
    * @returns {Promise<T>}
    */
-  async run(callerSignal, call) {
+  run(callerSignal, call) {
     if (this.closing) {
-      throw new ClientClosedError();
+      return Promise.reject(new ClientClosedError());
     }
-    const controller = new AbortController();
+    const controller = new Cancellation();
     const unlink = link(callerSignal, controller);
     this.controllers.add(controller);
-    try {
-      return await this.track(call(controller.signal));
-    } finally {
+    return this.track(call(controller), () => {
       this.controllers.delete(controller);
       unlink();
-    }
+    });
   }
 
   /**
    * @private
    * @template T
    * @param {Promise<T>} task
+   * @param {() => void} [onSettled]
    * @returns {Promise<T>}
    */
-  track(task) {
+  track(task, onSettled) {
+    const forget = () => {
+      this.tasks.delete(settled);
+      onSettled?.();
+    };
     /** @type {Promise<unknown>} */
-    const settled = Promise.allSettled([task]).then(() => this.tasks.delete(settled));
+    const settled = task.then(forget, forget);
     this.tasks.add(settled);
     return task;
   }
@@ -99,7 +103,7 @@ class Session {
   /**
    * @param {import("../lockd").Names} nameOrNames
    * @param {import("../lockd").RequestOptions} options
-   * @param {AbortSignal} signal
+   * @param {Signal} signal
    * @returns {Promise<Grant>} for hold
    */
   acquire(nameOrNames, options, signal) {
@@ -142,23 +146,26 @@ class Session {
    * Renews a grant until the callback has settled, and then releases it.
    * @template T
    * @param {Grant} grant
-   * @param {(lock: Lock) => T} callback
-   * @param {AbortSignal} signal of the call: if it has aborted, the callback does not run
+   * @param {(grant: Grant) => T} callback
+   * @param {Signal} signal of the call: if it has aborted, the callback does not run
    * @returns {Promise<Awaited<T>>}
    */
   async hold(grant, callback, signal) {
     const renewer = this.renewerFor(grant.want.ttlMs);
     renewer.add(grant);
     this.controllers.add(grant.work);
-    const call = async () => {
-      const lock = grant.toLock();
+    /** @type {PromiseSettledResult<Awaited<T>>} */
+    let result;
+    try {
       // Either may have aborted since the grant arrived.
       signal.throwIfAborted();
-      lock.signal.throwIfAborted();
+      grant.check(now());
+      grant.work.throwIfAborted();
       grant.holdUntil = now() + grant.want.holdMs;
-      return callback(lock);
-    };
-    const [result] = await Promise.allSettled([call()]);
+      result = { status: "fulfilled", value: await callback(grant) };
+    } catch (reason) {
+      result = { status: "rejected", reason };
+    }
     grant.finish();
     this.controllers.delete(grant.work);
     renewer.remove(grant);
@@ -167,8 +174,8 @@ class Session {
       this.warn(problem);
     }
     if (grant.lost) {
-      const hasOwnError = result.status === "rejected" && result.reason !== grant.lost;
-      throw hasOwnError ? new LockLostError(grant.lost.message, result.reason) : grant.lost;
+      const cause = result.status === "rejected" ? result.reason : grant.lost;
+      throw cause === grant.lost ? cause : new LockLostError(grant.lost.message, cause);
     }
     if (result.status === "rejected") {
       throw result.reason;
@@ -181,8 +188,9 @@ class Session {
     if (!this.closing) {
       // Set before any abort listener runs, because one may call the client.
       this.closing = Promise.resolve().then(() => this.drain());
+      const reason = new ClientClosedError();
       for (const controller of this.controllers) {
-        controller.abort(new ClientClosedError());
+        controller.abort(reason);
       }
     }
     return this.closing;

@@ -34,12 +34,11 @@ function optionOrVariable(value, option, variable) {
 }
 
 /**
- * Reads a variable for a setting that is always safe, so an unknown value counts as true.
  * @param {string} variable
  * @returns {boolean}
  */
 function isSwitchedOn(variable) {
-  return !["", "0", "false"].includes(clean(process.env[variable] || "").toLowerCase());
+  return ["1", "true", "yes", "on"].includes(clean(process.env[variable] || "").toLowerCase());
 }
 
 /**

@@ -1,11 +1,14 @@
 "use strict";
 
+const { Cancellation } = require("./cancellation");
 const { setPatientTimeout } = require("./timers");
+
+/** @typedef {import("./cancellation").Signal} Signal */
 
 /**
  * Resolves after a time, or as soon as the signal aborts.
  * @param {number} ms
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @returns {Promise<void>}
  */
 function sleep(ms, signal) {
@@ -24,16 +27,16 @@ function sleep(ms, signal) {
  * Runs work with a signal that aborts after a time, or with the parent.
  * @template T
  * @param {number} ms
- * @param {AbortSignal | null} parent
- * @param {(signal: AbortSignal) => Promise<T>} work
+ * @param {Signal | null} parent
+ * @param {(signal: Signal) => Promise<T>} work
  * @returns {Promise<T>}
  */
 async function withTimeout(ms, parent, work) {
-  const controller = new AbortController();
+  const controller = new Cancellation();
   const cancel = setPatientTimeout(() => controller.abort(), ms);
   const unlink = link(parent, controller);
   try {
-    return await work(controller.signal);
+    return await work(controller);
   } finally {
     cancel();
     unlink();
@@ -41,24 +44,31 @@ async function withTimeout(ms, parent, work) {
 }
 
 /**
- * All links to a signal share one listener, because Node warns of a leak when a signal has more than ten.
- * @type {WeakMap<AbortSignal, {controllers: Set<AbortController>, listener: () => void}>}
+ * All links to a caller's signal share one listener, because Node warns of a leak when a signal has more than ten.
+ * @type {WeakMap<Signal, {controllers: Set<Cancellation>, listener: () => void}>}
  */
 const links = new WeakMap();
 
+function doNothing() {}
+
 /**
  * Aborts the controller when the signal aborts.
- * @param {AbortSignal | null | undefined} signal
- * @param {AbortController} controller
+ * @param {Signal | null | undefined} signal
+ * @param {Cancellation} controller
  * @returns {() => void} removes the link, which a long-lived signal would otherwise keep; call it at most once
  */
 function link(signal, controller) {
   if (!signal) {
-    return () => {};
+    return doNothing;
   }
   if (signal.aborted) {
     controller.abort(signal.reason);
-    return () => {};
+    return doNothing;
+  }
+  if (signal instanceof Cancellation) {
+    const abort = () => controller.abort(signal.reason);
+    signal.addEventListener("abort", abort);
+    return () => signal.removeEventListener("abort", abort);
   }
   const { controllers, listener } = links.get(signal) || addListener(signal);
   controllers.add(controller);
@@ -72,11 +82,11 @@ function link(signal, controller) {
 }
 
 /**
- * @param {AbortSignal} signal
- * @returns {{controllers: Set<AbortController>, listener: () => void}}
+ * @param {Signal} signal
+ * @returns {{controllers: Set<Cancellation>, listener: () => void}}
  */
 function addListener(signal) {
-  /** @type {Set<AbortController>} */
+  /** @type {Set<Cancellation>} */
   const controllers = new Set();
   const listener = () => controllers.forEach((controller) => controller.abort(signal.reason));
   signal.addEventListener("abort", listener);

@@ -7,6 +7,7 @@ const { parseName } = require("./options");
 const { CALL_TIMEOUT_MS, isServed, pauseAfter, sendWithin } = require("./retry");
 const { sleep } = require("./signals");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Request} Request */
 /** @typedef {import("./transport").Outcome} Outcome */
 /** @typedef {import("../lockd").LockState} LockState */
@@ -18,7 +19,7 @@ const WATCH_WAIT_MS = 10000;
 /**
  * @param {import("./transport").Transport} transport
  * @param {string} name
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @returns {Promise<LockState>}
  */
 function readState(transport, name, signal) {
@@ -30,7 +31,7 @@ function readState(transport, name, signal) {
  * @param {import("./acquire").Environment} environment
  * @param {string} name
  * @param {number} index -1 reads it immediately
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @returns {Promise<LockState>}
  */
 function readChange({ transport, outages }, name, index, signal) {
@@ -57,7 +58,7 @@ function readChange({ transport, outages }, name, index, signal) {
 /**
  * @param {string} name
  * @param {string[]} parameters of the query
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @param {(request: Request) => Promise<Outcome | FailureLog>} send
  * @returns {Promise<LockState>}
  */

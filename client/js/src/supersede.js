@@ -7,67 +7,95 @@
 // wait, which the cluster takes for a retry. Any response to the copy shows that the key has its place in the order.
 // Withdrawing the older call would do too, but would give up its place in the queue.
 
-const { once } = require("node:events");
 const { Acquisition, NO_RESPONSE_MS } = require("./acquire");
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
-const { SupersededError } = require("./errors");
+const { LockHeldError, SupersededError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { Gates } = require("./gates");
 const { sendUntilServed } = require("./retry");
 const { link, withTimeout } = require("./signals");
 const { WaitPlan } = require("./wait-plan");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./grant").Want} Want */
 
 // If the copy arrives first, it keeps the place until the original does.
-const COPY_WAIT = "100ms";
+const COPY_WAIT_MS = 100;
 
 /** The superseding calls for one lock that are running or being withdrawn. */
 class Line {
   constructor() {
     this.calls = 0;
-    /** @type {Want | null} Of the calls that wait. */
-    this.newest = null;
+    /** @type {Set<Want>} The calls with a wait that have not begun, the oldest first. */
+    this.pending = new Set();
+    /** @type {Set<Acquisition>} The calls that have begun and not ended, the oldest first. */
+    this.running = new Set();
     /**
      * The call that has begun last, until the cluster is known to have ordered it. Only the call that has the turn may
      * use it.
-     * @type {{acquisition: Acquisition, ended: AbortSignal} | null}
+     * @type {{request: import("./transport").Request | null, ended: Signal} | null} without a request if it is a try
      */
     this.unordered = null;
   }
 
   /**
    * @param {Acquisition} acquisition
-   * @param {AbortSignal} ended aborts when it has ended and is withdrawn
+   * @param {Signal} ended aborts when it has ended and is withdrawn
    */
   begin(acquisition, ended) {
-    this.unordered = { acquisition, ended };
+    this.unordered = { request: acquisition.plan.requestWaitMs > 0 ? acquisition.request : null, ended };
+    this.running.add(acquisition);
+  }
+
+  /**
+   * Ends the calls that are older than one which the cluster has accepted. If their requests are stuck at a node, the
+   * cluster has not superseded them, and would grant their retries once the lock is free.
+   * @param {Acquisition} accepted
+   */
+  endOlderThan(accepted) {
+    for (const older of this.running.has(accepted) ? this.running : []) {
+      if (older === accepted) {
+        return;
+      }
+      older.giveUp(supersededBy(older.want, accepted.want));
+    }
   }
 
   /**
    * Waits until no request of the previous call can count as new.
    * @param {import("./transport").Transport} transport
-   * @param {AbortSignal} signal
+   * @param {Signal} signal
    * @returns {Promise<boolean>} false if the signal has aborted
    */
   async awaitOrdered(transport, signal) {
     if (this.unordered) {
-      const { acquisition: { plan, request }, ended } = this.unordered;
-      const stop = new AbortController();
+      const { request, ended } = this.unordered;
+      const stop = new Cancellation();
       const unlinks = [link(signal, stop), link(ended, stop)];
-      const copy = { ...request, body: { ...request.body, wait: COPY_WAIT } };
-      const outcome = plan.requestWaitMs > 0 && await sendUntilServed(transport, copy, stop.signal);
+      const copy = request && { ...request, body: { ...request.body, wait: `${COPY_WAIT_MS}ms` } };
+      const outcome = copy && await sendUntilServed(transport, copy, stop);
       const isServed = outcome && !(outcome instanceof FailureLog);
       // Any other refusal ends that call too.
       const isOrdered = isServed && (!outcome.failure || outcome.failure.code === "lock_held");
-      if (!isOrdered && !stop.signal.aborted) {
-        await once(stop.signal, "abort");
+      if (!isOrdered && !stop.aborted) {
+        await new Promise((resolve) => stop.addEventListener("abort", () => resolve(undefined)));
       }
       unlinks.forEach((unlink) => unlink());
     }
     this.unordered = signal.aborted ? this.unordered : null;
     return !signal.aborted;
   }
+}
+
+/**
+ * @param {Want} want
+ * @param {Want} successor
+ * @returns {SupersededError}
+ */
+function supersededBy(want, successor) {
+  const message = `lock ${want.names[0]}: superseded by a newer request of the same client`;
+  return new SupersededError(message, { lease_id: "", owner: successor.owner });
 }
 
 /** Sends the superseding calls of one client in the order in which they were made. */
@@ -82,7 +110,7 @@ class SupersedeOrder {
 
   /**
    * @param {Want} want
-   * @param {AbortSignal} signal of this call alone; it rejects the wait with its reason
+   * @param {Signal} signal of this call alone; it rejects the wait with its reason
    * @returns {Promise<import("./grant").Grant>}
    */
   async acquire(want, signal) {
@@ -92,9 +120,11 @@ class SupersedeOrder {
     const line = this.lines.get(key) || new Line();
     this.lines.set(key, line);
     line.calls++;
-    line.newest = want.waitMs > 0 ? want : line.newest;
+    if (want.waitMs > 0) {
+      line.pending.add(want);
+    }
     const turn = this.turns.enter(key);
-    const ended = new AbortController();
+    const ended = new Cancellation();
     let acquisition;
     try {
       const isOrdered = await withTimeout(want.waitMs + NO_RESPONSE_MS, signal, async (bounded) => {
@@ -104,16 +134,30 @@ class SupersedeOrder {
       if (!isOrdered) {
         throw new FailureLog().toError(`lock ${want.names[0]}`);
       }
-      if (want.waitMs > 0 && line.newest && line.newest !== want) {
-        const message = `lock ${want.names[0]}: superseded by a newer request of the same client`;
-        throw new SupersededError(message, { lease_id: "", owner: line.newest.owner });
+      if (line.pending.delete(want) && line.pending.size > 0) {
+        const [successor] = line.pending;
+        throw supersededBy(want, successor);
       }
-      acquisition = new Acquisition(this.environment, want, new WaitPlan(now(), end, true));
-      line.begin(acquisition, ended.signal);
+      // A brief wait must not turn into a try, which supersedes nothing.
+      const start = now();
+      const plan = new WaitPlan(start, Math.max(end, start + Math.min(want.waitMs, COPY_WAIT_MS)), true);
+      acquisition = new Acquisition(this.environment, want, plan);
+      line.begin(acquisition, ended);
       turn.leave();
-      return await acquisition.run(signal);
+      const grant = await acquisition.run(signal);
+      line.endOlderThan(acquisition);
+      return grant;
+    } catch (error) {
+      if (acquisition && (error instanceof SupersededError || (error instanceof LockHeldError && want.waitMs > 0))) {
+        line.endOlderThan(acquisition);
+      }
+      throw error;
     } finally {
       turn.leave();
+      line.pending.delete(want);
+      if (acquisition) {
+        line.running.delete(acquisition);
+      }
       Promise.resolve(acquisition?.withdrawal).then(() => {
         ended.abort();
         if (--line.calls === 0) {

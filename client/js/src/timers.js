@@ -14,6 +14,9 @@ const MAX_TIMER_MS = 2 ** 31 - 1;
  * @returns {() => void} cancels the timeout
  */
 function setPatientTimeout(callback, ms) {
+  if (ms === Infinity) {
+    return () => {};
+  }
   const sliceMs = Math.min(ms / 8, MAX_SLICE_MS);
   let leftMs = Math.max(ms, 0);
   /** @type {NodeJS.Timeout} */

@@ -3,6 +3,7 @@
 const http = require("node:http");
 const https = require("node:https");
 const net = require("node:net");
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { Connections } = require("./connections");
 const { messageOf } = require("./errors");
@@ -10,6 +11,7 @@ const { Failure } = require("./failure");
 const { isObject } = require("./settings");
 const { setPatientTimeout } = require("./timers");
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./nodes").Node} Node */
 
 /**
@@ -55,12 +57,12 @@ class Transport {
    * @param {Node} node
    * @param {Request} request
    * @param {number} timeoutMs includes resolving the name
-   * @param {AbortSignal} signal closes the connection
+   * @param {Signal} signal closes the connection
    * @returns {Promise<Outcome>} never rejects
    */
   async send(node, request, timeoutMs, signal) {
     const sentAt = now();
-    const exchange = new AbortController();
+    const exchange = new Cancellation();
     const progress = { isConnected: false, hasTimedOut: false };
     const cancel = () => exchange.abort(new Error("the request was cancelled"));
     const timeOut = (/** @type {string} */ what) => {
@@ -77,17 +79,17 @@ class Transport {
     try {
       signal.throwIfAborted();
       if (node.ip === "") {
-        await this.awaitAddress(node, exchange.signal);
+        await this.awaitAddress(node, exchange);
       }
       const token = this.tokens.current();
-      const { status, clusterId, text } = await this.exchange(node, request, token, exchange.signal, progress);
+      const { status, clusterId, text } = await this.exchange(node, request, token, exchange, progress);
       result = parseResponse(node, status, text);
       result = this.cluster.check(node, clusterId, result instanceof Failure ? result : null) || result;
       if (result instanceof Failure && result.status === 401) {
         result.hasStaleToken = this.tokens.isStale(token);
       }
     } catch (error) {
-      const detail = describeError(exchange.signal.aborted ? exchange.signal.reason : error);
+      const detail = describeError(exchange.aborted ? exchange.reason : error);
       result = new Failure(node, 0, { detail }, progress.isConnected);
       result.isSilence = progress.hasTimedOut;
     } finally {
@@ -116,7 +118,7 @@ class Transport {
   /**
    * @private
    * @param {Node} node
-   * @param {AbortSignal} signal
+   * @param {Signal} signal
    * @returns {Promise<void>}
    */
   awaitAddress(node, signal) {
@@ -131,7 +133,7 @@ class Transport {
    * @param {Node} node
    * @param {Request} request
    * @param {string} token
-   * @param {AbortSignal} signal
+   * @param {Signal} signal
    * @param {{isConnected: boolean}} progress
    * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
@@ -154,7 +156,7 @@ class Transport {
    * @param {import("./connections").Connection} connection
    * @param {Request} request
    * @param {string} token
-   * @param {AbortSignal} signal
+   * @param {Signal} signal
    * @param {{isConnected: boolean}} progress
    * @returns {Promise<{status: number, clusterId: string, text: string}>}
    */
@@ -221,17 +223,16 @@ class Transport {
  * @param {http.IncomingMessage} response
  * @returns {Promise<string>}
  */
-async function readBody(response) {
-  const chunks = [];
-  let size = 0;
-  for await (const chunk of response) {
-    size += chunk.length;
-    if (size > MAX_RESPONSE_BYTES) {
-      throw new Error("the response is too large");
-    }
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString();
+function readBody(response) {
+  return new Promise((resolve, reject) => {
+    let text = "";
+    response.setEncoding("utf8").on("error", reject).on("end", () => resolve(text)).on("data", (chunk) => {
+      text += chunk;
+      if (text.length > MAX_RESPONSE_BYTES) {
+        response.destroy(new Error("the response is too large"));
+      }
+    });
+  });
 }
 
 /**

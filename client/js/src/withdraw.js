@@ -12,6 +12,7 @@ const REJOIN_TIMEOUT_MS = 250;
 // Longer than the cluster keeps the place of a waiter that has disconnected.
 const PLACE_TIMEOUT_MS = 1500;
 
+/** @typedef {import("./cancellation").Signal} Signal */
 /** @typedef {import("./transport").Transport} Transport */
 /** @typedef {import("./transport").Request} Request */
 
@@ -45,7 +46,7 @@ async function withdraw(transport, want, original) {
  * there is one. Then the original request returns the grant, or is closed again so that the waiter leaves the queue.
  * @param {Transport} transport
  * @param {Request} original
- * @param {AbortSignal} signal
+ * @param {Signal} signal
  * @returns {Promise<import("./transport").Outcome | FailureLog>}
  */
 async function findLateGrant(transport, original, signal) {

@@ -71,3 +71,15 @@ test("a wait that nodes keep confirming lasts, under one key", async (t) => {
   await assert.rejects(newClient(t, { addrs }).request("a/b", { supersede }, assert.fail), SupersededError);
   assert.equal(new Set(keys).size, 1);
 });
+
+test("a call that is cancelled before it is sent supersedes nothing, and a brief wait does", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  await hold(client, name);
+  const oldest = assert.rejects(client.request(name, { supersede }, assert.fail), SupersededError);
+  await untilQueued(client, name, 1);
+  const cancel = new AbortController();
+  const brief = assert.rejects(client.request(name, { supersede, waitMs: 50 }, assert.fail), { code: "lock_held" });
+  const cancelled = assert.rejects(client.request(name, { supersede, signal: cancel.signal }, assert.fail));
+  cancel.abort();
+  await Promise.all([oldest, brief, cancelled]);
+});
