@@ -3,6 +3,7 @@
 package python_test
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -45,6 +46,29 @@ func TestFrameworks(t *testing.T) {
 				t.Errorf("the response is %q, %v; want \"kept\"", body, err)
 			}
 		})
+	}
+}
+
+// The greenlets of a thread in gevent's pool run only while that thread waits.
+func TestGeventThreadPool(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "/usr/bin/python3", "-B", "-c", `
+from gevent import get_hub, monkey
+monkey.patch_all()
+import lockd
+client = lockd.Client(ttl=4)
+work = lambda: client.lock("gevent/a").release()
+get_hub().threadpool.apply(work)
+with client.lock("gevent/b") as lock:
+    get_hub().threadpool.apply(work)
+    lock.wait_lost(5)
+`)
+	cmd.Dir, cmd.Env = n.moduleDir, append(os.Environ(), "LOCKD_ADDR="+n.Addr())
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, output)
 	}
 }
 

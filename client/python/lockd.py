@@ -28,6 +28,7 @@ import base64
 import codecs
 import collections
 import contextlib
+import errno
 import functools
 import gc
 import heapq
@@ -35,6 +36,7 @@ import http.client
 import inspect
 import io
 import ipaddress
+import itertools
 import json
 import logging
 import math
@@ -70,6 +72,7 @@ _HEDGE_DELAY = 1  # how long a node may be silent before another one gets the re
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
+_CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
 _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remembers that a key was superseded
 # Only the refusal at the end of a request confirms a superseding wait, so that must come before any proxy's timeout.
@@ -209,6 +212,8 @@ class Client:
         self._token_file, self._token_source = _path_setting(token_file, "token_file", "LOCKD_TOKEN_FILE")
         if token is None:
             self._token = "" if self._token_file else _token_from_environment()
+        elif not isinstance(token, str):
+            raise TypeError("token must be a str, not %s" % type(token).__name__)
         elif token_file is None:
             self._token_file, self._token = "", _parse_token(token, "the argument token")
         else:
@@ -241,23 +246,26 @@ class Client:
         self._reset()
 
     def _current_engine(self) -> "_Engine":
-        """Return the engine. It changes when gevent patches threading, because a native mutex admits all greenlets."""
+        """Return the engine for the current runtime."""
+        # The condition changes when gevent patches threading, because a native mutex admits all greenlets.
         if self._changed.get_ident is not threading.get_ident:
             with _process_mutex():
                 if self._condition.get_ident is not threading.get_ident:
-                    self._condition = _Condition()
+                    self._condition, self._engines = _Condition(), {}
+        runtime = _current_runtime()
         with self._changed:
-            if not self._engine or self._engine.runtime is not _current_runtime():
-                self._engine = _Engine(self)
+            if runtime not in self._engines:
+                engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
-                    for keeper in self._engine.shortener, self._engine.renewer, self._engine.alarm:
+                    for keeper in engine.shortener, engine.renewer, engine.alarm:
                         keeper.step_by(0)
-            return self._engine
+            return self._engines[runtime]
 
     def _reset(self):
         self._condition = _Condition()
-        self._engine = None  # until the first call
+        self._engines = {}  # by _Runtime
         self._held = set()
+        self._releasing = weakref.WeakSet()  # grants that have left _held, until their release has ended
         self._turns = {}  # by Lock: the _Turn of the thread that is in its block, and then those that wait to enter
         self._untold = collections.deque()  # lost locks whose on_lost was not called yet
         self._waits = set()  # the _CallerJobs that are running
@@ -415,6 +423,11 @@ class Client:
         waits for that, except for the caller's own blocks, but at most until the leases expire. Any thread or
         signal handler may call it.
         """
+        if sys.is_finalizing() or _is_io_thread():  # a finalizer has called it, where nothing can be waited for
+            self._is_closed = True
+            if not sys.is_finalizing():
+                _Thread(target=self.close, daemon=False).start()
+            return
         thread = threading.current_thread()
         with self._changed:
             self._is_closed = True
@@ -432,11 +445,12 @@ class Client:
         with self._changed:
             for grant in busy:
                 self._changed.wait_for(lambda: not self._is_in_block(grant), grant._valid_until - _clock())
-            self._changed.wait_for(lambda: not self._waits and not self._cleanups)
-            engine = self._engine
-        if engine:
-            with contextlib.suppress(RuntimeError):  # without a thread, they stay open until others need the room
-                engine.loop.submit(functools.partial(engine.runtime.connections.close_idle, self, True))
+            self._changed.wait_for(lambda: not self._waits and not self._cleanups, _CLEANUP_TIMEOUT)
+        for runtime in list(self._engines):
+            runtime.connections.close_idle(self, True)
+
+    def _is_holder(self) -> bool:
+        return bool(self._held or self._releasing)
 
     def _is_in_block(self, grant: "_Grant") -> bool:
         thread = grant._block_thread
@@ -491,13 +505,13 @@ class Client:
                 raise outcome
             return outcome
 
-    def _keep(self, grant: "_Grant") -> None:
+    def _keep(self, grant: "_Grant", engine: "_Engine") -> None:
         """Renew a grant until its end. Raise RuntimeError if the threads for that cannot start."""
         _warn_of_uwsgi_without_threads()
         with self._changed:
             self._check_open()
-            self._engine.renewer.step_by(min(grant._renew_at, grant._valid_until))
-            self._engine.shortener.step_by(grant._shorten_at)
+            engine.renewer.step_by(min(grant._renew_at, grant._valid_until))
+            engine.shortener.step_by(grant._shorten_at)
             self._held.add(grant)
 
     def _begin_cleanup(self, job: "_Job") -> None:
@@ -656,6 +670,8 @@ class Lock:
     """
 
     def __init__(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+        if on_lost:
+            _refuse_lazy_function(on_lost)
         self._client = client
         self._description = want.description
         self._want = want
@@ -1066,9 +1082,9 @@ class _Loop:
     It is not one of asyncio's, which under gevent would count as the running loop of all greenlets.
     """
 
-    def __init__(self, name: str, does_io: bool) -> None:
+    def __init__(self, name: str, connections: "_Connections | None") -> None:
         self.name = name
-        self.does_io = does_io
+        self.connections = connections  # None if it does no I/O
         self.pid = os.getpid()
         self.callbacks = collections.deque()
         self.timers = []  # a heap
@@ -1083,13 +1099,15 @@ class _Loop:
 
     def submit(self, callback: "Callable[[], object]") -> None:
         """Have the loop call a function. Raise RuntimeError if its thread has exited and cannot be started."""
+        if sys.is_finalizing():  # no other thread runs any more, and starting one would hang
+            raise RuntimeError("the interpreter is shutting down")
         self.callbacks.append(callback)
         if self.running.locked():
             with contextlib.suppress(BlockingIOError):  # there are bytes enough
                 self.sockets[1].send(b"x")
             return
         thread = _Thread(target=self.run, name=self.name, daemon=True)
-        thread.does_io = self.does_io
+        thread.does_io = self.connections is not None
         try:
             thread.start()
         except RuntimeError:
@@ -1169,14 +1187,14 @@ class _Runtime:
     def __init__(self) -> None:
         self.loops = []
         self.connections = _Connections()
-        self.requests = self.add_loop("lockd requests", True)
+        self.requests = self.add_loop("lockd requests", self.connections)
         # Beside threads that compute, each system call waits for the GIL. A crowd would then starve the renewals.
-        self.renewals = self.add_loop("lockd renewals", True)
+        self.renewals = self.add_loop("lockd renewals", self.connections)
         # A loss is reported in time even if the others hang, such as on a token file.
-        self.alarms = self.add_loop("lockd alarms", False)
+        self.alarms = self.add_loop("lockd alarms", None)
 
-    def add_loop(self, name: str, does_io: bool) -> _Loop:
-        self.loops.append(_Loop(name, does_io))
+    def add_loop(self, name: str, connections: "_Connections | None") -> _Loop:
+        self.loops.append(_Loop(name, connections))
         return self.loops[-1]
 
     def close(self) -> None:
@@ -1187,11 +1205,13 @@ class _Runtime:
     __del__ = close
 
 
-_runtimes = {}  # by the pid, and by the kind of threads, which gevent changes
+_runtimes = {}
 
 
 def _current_runtime() -> _Runtime:
-    key = (os.getpid(), threading.get_ident)
+    """Return the runtime of this process. Under gevent each native thread has one, as no other runs its greenlets."""
+    has_greenlets = threading.get_ident.__module__ != "_thread"
+    key = (os.getpid(), threading.get_ident, has_greenlets and threading.get_native_id())
     return _runtimes.get(key) or _runtimes.setdefault(key, _Runtime())
 
 
@@ -1254,12 +1274,12 @@ class _Engine:
     connections of a node. docs/writing-a-client.md explains the bounds.
     """
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, runtime: _Runtime) -> None:
         def bound(size: int) -> float:
             return size if client._has_local_queue else math.inf
 
         self.client = client
-        self.runtime = _current_runtime()
+        self.runtime = runtime
         self.loop = self.runtime.requests
         self.seats = _Gates(self.loop, bound(_MAX_WAITS_PER_LOCK))
         self.spares = _Gates(self.loop, _MAX_SPARES)
@@ -1428,19 +1448,26 @@ class _Call(_Job):
     def __init__(self, engine: _Engine, message: _Message, timeout: float, on_done: "Callable[[Any], object]") -> None:
         super().__init__(engine, on_done)
         self.message = message
+        self.timeout = timeout  # it starts again when the first turn has come
         self.end = _clock() + timeout
         self.failures = {}  # by _Node: its last error
         self.attempts = 0
         self.sent_at = 0.0  # of the request that has brought the outcome
 
     def start(self) -> None:
-        self.set_timer("end", self.end, self.time_out, is_patient=True)
+        self.set_end(self.end)
         self.send_in_turn()
+
+    def set_end(self, end: float) -> None:
+        self.end = end
+        self.set_timer("end", end, self.time_out, is_patient=True)
 
     def send_in_turn(self) -> None:
         self.take_turn(self.message.namespace, self.send)
 
     def send(self) -> None:
+        if not self.attempts:
+            self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
         self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
         self.parts["request"].send(self.client._nodes[0])
@@ -1462,8 +1489,7 @@ class _Call(_Job):
 
     def time_out(self) -> None:
         if self.is_only_queued(self.failures):
-            self.end = _clock() + _TICK
-            self.set_timer("end", self.end, self.time_out, is_patient=True)
+            self.set_end(_clock() + _TICK)
         elif "request" not in self.parts:  # which has a timeout of its own
             error = list(self.failures.values())[-1] if self.failures else LockdError("no node has answered in time")
             self.finish(_with_failures(error, self.failures))
@@ -1568,7 +1594,7 @@ class _SupersedeLine:
 
     def __init__(self) -> None:
         self.calls = 0
-        self.newest = None  # the _Wait, of those that wait
+        self.live = {}  # as a set with an order: each _Wait that has not ended, the oldest first
         self.unordered = None  # the _Acquisition that has begun last, until the cluster is known to have ordered it
 
 
@@ -1587,7 +1613,7 @@ class _Wait(_CallerJob):
         """user is the first of _Grant._users."""
         super().__init__(client, on_done)
         self.want = want
-        self.waits = wait > 0
+        self.wait = wait
         self.end = _clock() + wait
         self.user = user
         self.acquisition = None
@@ -1598,7 +1624,7 @@ class _Wait(_CallerJob):
     def start(self) -> None:
         if self.want.supersedes:
             self.join_line()
-        elif not self.waits:
+        elif self.wait <= 0:
             self.try_now()
         elif len(self.want.names) != 1:
             self.wait_at_cluster()
@@ -1635,19 +1661,23 @@ class _Wait(_CallerJob):
         self.acquisition.guarded(self.acquisition.start)()
 
     def handle_outcome(self, outcome: "tuple[float, dict] | Exception") -> None:
+        if isinstance(outcome, _CutShort):
+            # Before the withdrawal has ended, a try could be refused because of the call's own grant.
+            plan = _WaitPlan(self.end, self.end)
+            self.acquisition.on_settled.append(self.guarded(lambda: self.attempt(plan, self.handle_outcome)))
+            return
         if isinstance(outcome, Exception):
             self.finish(outcome)
             return
         self.grant = _Grant(self.client, self.want, *outcome, self.user)
-        self.client._keep(self.grant)
+        self.client._keep(self.grant, self.engine)
         self.finish(self.grant)
 
     def join_line(self) -> None:
         name = self.want.names[0]
         self.line = self.engine.supersede_lines.setdefault(name, _SupersedeLine())
         self.line.calls += 1
-        if self.waits:
-            self.line.newest = self
+        self.line.live[self] = None
         self.set_part("supersede turn", self.engine.supersede_turns.enter(name, self.guarded(self.order_previous)))
         self.set_timer("end", self.end + _NO_ANSWER_TIMEOUT, lambda: self.finish(LockdError("no node has answered")))
 
@@ -1671,12 +1701,24 @@ class _Wait(_CallerJob):
         for name in "copy", "end", "supersede turn":
             self.set_part(name, None)
         self.line.unordered = None
-        if self.waits and self.line.newest is not self:
-            problem = {"code": "superseded", "superseded_by": {"lease_id": "", "owner": self.line.newest.want.owner}}
-            self.finish(Superseded("superseded by a newer request of the same client", problem, 409))
+        newest = next(c for c in reversed(self.line.live) if c is self or c.wait > 0 and not c.is_interrupted)
+        if self.wait > 0 and newest is not self:
+            self.give_way_to(newest)
             return
-        self.attempt(_WaitPlan(_clock(), self.end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+        now = _clock()
+        end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
+        self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
         self.line.unordered = self.acquisition
+
+    def give_way_to(self, newer: "_Wait") -> None:
+        problem = {"code": "superseded", "superseded_by": {"lease_id": "", "owner": newer.want.owner}}
+        self.give_up(Superseded("superseded by a newer request of the same client", problem, 409))
+
+    def end_older_calls(self) -> None:
+        """If their requests are stuck at a node, the cluster has not superseded them, and could grant their retries."""
+        for older in list(itertools.takewhile(lambda call: call is not self, self.line.live)):
+            if older in self.line.live:
+                older.give_way_to(self)
 
     def leave_line(self) -> None:
         self.line.calls -= 1
@@ -1715,6 +1757,11 @@ class _Wait(_CallerJob):
         if self.is_done:
             return
         self.engine.waits -= self.is_counted
+        if self.line:
+            is_accepted = isinstance(outcome, (_Grant, Superseded)) or isinstance(outcome, LockHeld) and self.wait > 0
+            if self.acquisition and is_accepted:
+                self.end_older_calls()
+            del self.line.live[self]
         if self.line and self.acquisition and not self.acquisition.is_settled:
             self.acquisition.on_settled.append(self.leave_line)
         elif self.line:
@@ -1722,6 +1769,10 @@ class _Wait(_CallerJob):
         if isinstance(outcome, LockdError):
             outcome.args = ("lock %s: %s" % (self.want.description, outcome),)
         super().finish(outcome)
+
+
+class _CutShort(Exception):
+    """The wait is over while its request is probably in the queue, so that no refusal names the holders."""
 
 
 class _WaitPlan:
@@ -1814,6 +1865,9 @@ class _Acquisition(_Job):
         else:  # tries have lines of their own, so that a release does not wait behind all of them
             self.take_turn((self.want.namespace, "acquire"), self.send_request)
 
+    def cut_short(self) -> None:
+        self.give_up(self.refusal or _CutShort())
+
     def ask_for_spare(self) -> None:
         def send_second() -> None:
             if len(self.open_requests) == 1:
@@ -1838,6 +1892,9 @@ class _Acquisition(_Job):
         node, timeout = min(self.client._nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
         self.open_requests.append(request)
+        if plan.overshoots(now) and plan.request_wait > 0 and not self.want.supersedes:
+            cut_at = max(plan.end, now + _CALL_TIMEOUT)
+            self.set_timer("cut", cut_at, lambda: request.has_connected and not request.has_ended and self.cut_short())
         request.send()
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
@@ -2051,7 +2108,7 @@ class _Keeper:
     def run(self) -> None:
         with self.client._changed:
             now = _clock()
-            is_needed = self.client._engine is self.engine and (self.client._held or self.client._untold)
+            is_needed = self.engine in self.client._engines.values() and (self.client._held or self.client._untold)
             self.step_at = now + _TICK if is_needed else math.inf
             try:
                 if is_needed:
@@ -2195,6 +2252,7 @@ class _Grant:
         self._want = want
         self._description = want.description
         self._on_lost = None
+        self._alarm = None  # that calls on_lost
         self._is_on_lost_brief = False  # it needs no thread of its own
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
@@ -2236,6 +2294,7 @@ class _Grant:
     def begin_release(self, on_done: "Callable[[Exception | None], object]") -> None:
         """Release the lock without blocking. on_done gets what release would raise, or None."""
         def report(error: "Exception | None") -> None:
+            self._client._releasing.discard(self)
             reason = lost_reason or (error if isinstance(error, LockLost) else None)
             if reason:
                 self._was_lost = True
@@ -2253,6 +2312,7 @@ class _Grant:
                 self._lose_if_expired(_clock())
                 lost_reason, self._end_reason = self._end_reason, "it was released"
                 self._is_released = True
+                self._client._releasing.add(self)
                 self._client._held.discard(self)
                 self._client._changed.notify_all()
         if was_released:
@@ -2279,7 +2339,7 @@ class _Grant:
         with self._client._changed:
             self._client._check_open()  # close may have released the lock without waiting for on_lost
             engine.alarm.step_by(self._valid_until)
-            self._on_lost, self._is_on_lost_brief = on_lost, is_brief
+            self._on_lost, self._is_on_lost_brief, self._alarm = on_lost, is_brief, engine.alarm
             if self._end_reason:
                 self._plan_telling()
 
@@ -2343,7 +2403,8 @@ class _Grant:
     def _plan_telling(self) -> None:
         self._is_being_told = True
         self._client._untold.append(self)
-        self._client._engine.alarm.step_by(0)
+        with contextlib.suppress(RuntimeError):  # the interpreter is shutting down
+            self._alarm.step_by(0)
 
 
 class _HedgedRequest:
@@ -2403,7 +2464,7 @@ class _Request:
     ) -> None:
         self.client = client
         self.loop = loop
-        self.connections = client._engine.runtime.connections
+        self.connections = loop.connections
         self.message = message
         self.body = b"" if message.body is None else json.dumps(message.body).encode()
         self.node = node
@@ -2415,6 +2476,7 @@ class _Request:
         self.unreachable_nodes = []  # of the same DNS name
         self.has_connected = False
         self.has_timed_out = False
+        self.lacks_file = False  # the process has too many open
         self.has_ended = False
         self.connection = None
         self.steps = self.exchange()
@@ -2433,7 +2495,7 @@ class _Request:
         nodes = (yield from self.locate()) if self.url.is_name else [self.node]
         failures = []
         for node in nodes:  # a server may listen on IPv4 or IPv6 alone
-            if failures:
+            if failures and not self.lacks_file:
                 self.client._avoid(self.node)
             self.node = node
             self.connection = self.connections.take(self.client, node, context, self.message)
@@ -2444,6 +2506,7 @@ class _Request:
                 yield from self.connection.connect(_clock() + _CONNECT_TIMEOUT)
             except OSError as e:
                 self.close_connection()
+                self.lacks_file = e.errno in (errno.EMFILE, errno.ENFILE)
                 failures.append("%s: %s" % (node.sockaddr[0], e) if node.sockaddr else str(e))
                 self.unreachable_nodes.append(node)
                 continue
@@ -2560,7 +2623,8 @@ class _Request:
 
     def end(self, answer: "dict | LockdError") -> None:
         self.cancel()
-        if not _is_served(answer):
+        # Without a file, only a holder gains from another node, where its reserved connection may be.
+        if not _is_served(answer) and (not self.lacks_file or self.message.is_from_holder):
             self.client._avoid(self.node)
         self.on_end(self, answer)
 
@@ -2673,7 +2737,7 @@ class _Connections:
         self.idle = []  # the one that was used last is at the end
 
     def take(self, client: Client, node: _Node, context: Any, message: _Message) -> "_Connection | None":
-        reserved = 0 if message.is_from_holder or not client._held else 1
+        reserved = 0 if message.is_from_holder or not client._is_holder() else 1
         while not message.needs_new_connection:
             with self.mutex:
                 fitting = [c for c in self.idle if c.client is client and c.node == node and c.context is context]
@@ -2695,12 +2759,15 @@ class _Connections:
             self.remove(unwanted)
 
     def close_idle(self, client: Client, includes_reserved: bool) -> None:
-        with self.mutex:
-            self.remove([c for c in (self.idle if includes_reserved else self.unreserved()) if c.client is client])
+        if self.mutex.acquire(timeout=0.1):  # in a signal handler, this thread may have it already
+            try:
+                self.remove([c for c in (self.idle if includes_reserved else self.unreserved()) if c.client is client])
+            finally:
+                self.mutex.release()
 
     def unreserved(self) -> "list[_Connection]":
         latest = {(connection.client, connection.node): connection for connection in self.idle}
-        return [c for c in self.idle if not c.client._held or latest[c.client, c.node] is not c]
+        return [c for c in self.idle if not c.client._is_holder() or latest[c.client, c.node] is not c]
 
     def remove(self, connections: "list[_Connection]") -> None:
         for connection in connections:
@@ -2901,8 +2968,7 @@ def _path_setting(path: "str | os.PathLike | None", argument: str, variable: str
 
 
 def _is_switched_on(variable: str) -> bool:
-    """Read a variable for a setting that is always safe, so an unknown value counts as true."""
-    return _clean(os.environ.get(variable, "")).lower() not in ("", "0", "false")
+    return _clean(os.environ.get(variable, "")).lower() in ("1", "true", "yes", "on")
 
 
 def _parse_token(text: str, source: str) -> str:
@@ -3086,7 +3152,8 @@ def _error_of(status, problem):
     """Return the exception for an answer other than success."""
     code, holders = problem.get("code"), problem.get("holders")
     if code == "lock_held":
-        text = "others came first, or the lock is closed by a lock-delay"
+        closed_for = problem.get("closed_for_ms")
+        text = "closed by a lock-delay for %s ms" % closed_for if closed_for else "others came first"
         if holders:
             text = 'held by "%s"' % (holders[0]["owner"] or holders[0]["lease_id"])
         return LockHeld(text, problem, status)

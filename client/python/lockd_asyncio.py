@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import functools
+import inspect
 import logging
 import math
 import os
@@ -48,6 +49,7 @@ __all__ = ["Client", "ClientClosed", "HeldLock", "Lock", "LockdError", "LockHeld
 
 _T = TypeVar("_T")
 _log = logging.getLogger("lockd")
+_loss_tasks: set[asyncio.Future[Any]] = set()  # of on_lost; a loop keeps only weak references to its tasks
 
 # Seconds until a block that has not ended is cancelled again. After close, it still has the lock for its clean-up.
 _PAUSE_AFTER_LOSS = 1
@@ -137,7 +139,8 @@ class Client:
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
 
-        A loss cancels no task. on_lost is then called in this event loop. The other arguments are those of lock.
+        A loss cancels no task. on_lost, which may be a coroutine function, is then called in this event loop. The other
+        arguments are those of lock.
         """
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
@@ -284,7 +287,14 @@ class Lock:
 
 
 class HeldLock(Lock):
-    """A lock from Client.acquire."""
+    """A lock from Client.acquire. "async with" releases it at the end of the block, but a loss cancels nothing."""
+
+    async def __aenter__(self) -> HeldLock:
+        self.check()
+        return self
+
+    async def __aexit__(self, exc_type: object, error: object, traceback: object) -> None:
+        await self.release()
 
     async def release(self) -> None:
         """Release the lock, and raise as lockd.Lock.release does. A cancellation takes effect afterwards."""
@@ -376,7 +386,11 @@ class _Block:
 
         def report_loss() -> None:
             if on_lost and locks:  # otherwise this call has raised
-                on_lost(locks[0])
+                result = on_lost(locks[0])
+                if inspect.isawaitable(result):
+                    task = asyncio.ensure_future(result)
+                    _loss_tasks.add(task)
+                    task.add_done_callback(_loss_tasks.discard)
 
         locks.append(HeldLock(await self._take(lambda: True, lambda _: self._call_in_loop(report_loss))))
         self._leaving.acquire(blocking=False)  # from here on, the lock belongs to the caller

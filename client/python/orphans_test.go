@@ -96,17 +96,33 @@ os._exit(0)
 	p.wantEnd()
 }
 
-// The garbage collector can close a generator in any thread, also in the one that its release needs.
-func TestReleaseInTheClientsOwnThread(t *testing.T) {
+// A finalizer can run in any thread, also in the one that a release needs, and after all other threads have stopped.
+func TestFinalizers(t *testing.T) {
 	t.Parallel()
-	p := startNode(t).start(t, statePrelude+`
-def rows():
-    with client.lock("orphans/generator"):
+	startNode(t).runScripts(t, statePrelude+`
+def rows(name):
+    with client.lock(name):
         yield
-generator = rows()
+`, []script{
+		{"a release in the client's own thread", `
+generator = rows("orphans/generator")
 next(generator)
-client._engine.loop.submit(generator.close)
+client._current_engine().loop.submit(generator.close)
 until(lambda: not held("orphans/generator"))
-`)
-	p.wantEnd()
+`, nil},
+		{"close in the client's own thread", `
+client.lock("orphans/closed")
+client._current_engine().loop.submit(client.close)
+until(lambda: not held("orphans/closed"))
+`, nil},
+		{"both at exit", `
+class Owner:
+    def __del__(self, close=observer.close):
+        close()
+owner, generator = Owner(), rows("orphans/exit")
+held("orphans/exit")
+next(generator)
+threading.Thread(target=time.sleep, args=(3600,), daemon=True).start()
+`, nil},
+	})
 }

@@ -147,10 +147,9 @@ class Locks(Case):
 
     async def test_outside_a_block(self):
         lost = asyncio.Queue()
-        lock = await self.client.acquire(self.name)
-        await self.assert_raises(LockHeld, self.client.acquire(self.name, wait=0))
-        await lock.release()
-        lock = await self.client.acquire(self.name, ttl=3, on_lost=lost.put_nowait)
+        async with await self.client.acquire(self.name):
+            await self.assert_raises(LockHeld, self.client.acquire(self.name, wait=0))
+        lock = await self.client.acquire(self.name, ttl=3, on_lost=lost.put)
         force_release(self.name)
         self.assertIs(await lost.get(), lock)
         await self.assert_raises(LockLost, lock.release())
@@ -218,6 +217,17 @@ class Cancelling(Case):
             await self.wait_for_queue(1)
             await self.assert_raises(asyncio.TimeoutError, asyncio.wait_for(waiter, 0.001))
         await self.use()
+
+    async def test_superseding_call_that_was_not_sent(self):
+        async with self.other.lock(self.name):
+            oldest = start(self.use(supersede=True))
+            await self.wait_for_queue(1)
+            with mock.patch("lockd._COPY_WAIT", 1):
+                brief, cancelled = start(self.use(supersede=True, wait=0.05)), start(self.use(supersede=True))
+                await asyncio.sleep(0)
+                cancelled.cancel()
+                await self.assert_raises(LockHeld, brief)
+            await self.assert_raises(lockd.Superseded, oldest)
 
     async def test_after_each_step(self):
         for steps in range(10):
@@ -312,8 +322,8 @@ class Losing(Case):
     async def test_before_the_task_resumes(self):
         keep = lockd.Client._keep
 
-        def keep_and_lose(client, grant):
-            keep(client, grant)
+        def keep_and_lose(client, grant, engine):
+            keep(client, grant, engine)
             force_release(self.name)
             while not grant.lost:
                 time.sleep(0.01)
