@@ -35,6 +35,10 @@ var errTooLate = errors.New("the answer was too late to be relied on")
 // errNoAnswer ends an acquisition whose wait is over without an answer.
 var errNoAnswer = errors.New("no node has given an answer in time")
 
+// errCutShort ends a wait whose time is over while its request is probably in the queue, so that no refusal names the
+// holders.
+var errCutShort = errors.New("the wait is over")
+
 // acquisition is the work of one call of Lock or TryLock: several requests under one
 // Idempotency-Key, which stand for one place in the queue. All but send belongs to the
 // goroutine of the call.
@@ -57,6 +61,8 @@ type acquisition struct {
 	key         string
 	nextRequest *time.Timer
 	wantsSpare  *time.Timer     // fires when a second request is due for which the call has no spare yet
+	cut         *time.Timer     // see errCutShort
+	superseded  <-chan error    // by a newer call of the same client
 	hasSpare    bool            // the call may have two requests open
 	turnDone    func()          // ends the turn of a try; nil outside one
 	overshoots  bool            // a request lasts longer than the wait
@@ -108,7 +114,7 @@ func (c *Client) acquire(
 		}
 		a.names = append(a.names, name)
 	}
-	if err := cmp.Or(checkWants(wants), o.check()); err != nil {
+	if err := cmp.Or(checkWants(wants), o.check(c)); err != nil {
 		return nil, a.describe(err)
 	}
 	c.awaitFirstNode(ctx)
@@ -201,6 +207,8 @@ func (a *acquisition) run() (*Lock, error) {
 	a.servedAt, a.nextRequest, a.wantsSpare = now, time.NewTimer(0), time.NewTimer(endlessWait)
 	defer a.nextRequest.Stop()
 	defer a.wantsSpare.Stop()
+	a.cut = time.NewTimer(endlessWait)
+	defer a.cut.Stop()
 	var spares chan<- struct{} // nil unless the call waits for one
 	for {
 		select {
@@ -238,6 +246,12 @@ func (a *acquisition) run() (*Lock, error) {
 			if a.refusal != nil && a.overshoots {
 				return nil, a.giveUp(a.refusal)
 			}
+		case <-a.cut.C:
+			if len(a.open) > 0 {
+				return nil, a.giveUp(cmp.Or(a.refusal, errCutShort))
+			}
+		case err := <-a.superseded:
+			return nil, a.giveUp(err)
 		case <-timeout:
 			return nil, a.giveUp(a.explain(errNoAnswer))
 		case <-a.generation.ctx.Done():
@@ -260,6 +274,9 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	a.noteContention(answer, now)
 	err := answer.err
 	if err == nil {
+		if len(a.superseded) > 0 {
+			return nil, a.giveUp(<-a.superseded)
+		}
 		if l := a.newLock(answer.grant, answer.sentAt, now, false); l != nil {
 			a.avoidOvertakenNodes(answer, now)
 			return l, nil

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"time"
 )
@@ -39,6 +40,23 @@ func (a *acquisition) attemptInTurn(plan waitPlan) (*Lock, error) {
 	}
 	c.renewer.keepConnected()
 	return a.attempt(plan.rest(c.clock()))
+}
+
+// attempt takes the ordinary route with a key of its own.
+func (a *acquisition) attempt(plan waitPlan) (*Lock, error) {
+	ordinary := *a // only this copy escapes to the heap
+	ordinary.plan, ordinary.key = plan, rand.Text()
+	l, err := ordinary.takeOrdinaryRoute()
+	if !errors.Is(err, errCutShort) {
+		return l, err
+	}
+	select {
+	case <-ordinary.withdrawal: // or the try could be refused because of the call's own grant
+		return a.attempt(waitPlan{end: plan.end})
+	case <-a.callerCtx.Done():
+	case <-a.generation.ctx.Done():
+	}
+	return nil, ordinary.explain(a.generation.err(a.callerCtx))
 }
 
 // awaitSeat reports whether the call has got one of the seats before its wait was over or cancelled.

@@ -55,6 +55,9 @@ func (a *acquisition) sendRequest() {
 	request := openRequest{node: a.client.nodes.choose(now, namespace, busy), sentAt: now}
 	a.open = append(a.open, request)
 	a.overshoots = a.overshoots || a.plan.overshoots(now)
+	if a.plan.overshoots(now) && a.plan.requestWait > 0 && !a.supersedes() {
+		a.cut.Reset(max(a.plan.end-now, callTimeout))
+	}
 	if at, isWanted := a.plan.successorAt(now, a.hasSpare); isWanted {
 		a.nextRequest.Reset(at - now)
 	}

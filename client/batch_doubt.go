@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -142,13 +141,6 @@ func (a *acquisition) acquireInDoubt() (*Lock, error) {
 		return nil, err
 	}
 	return a.attemptInTurn(a.plan.rest(a.client.clock())) // the refusal may be older than the release
-}
-
-// attempt takes the ordinary route with a key of its own.
-func (a *acquisition) attempt(plan waitPlan) (*Lock, error) {
-	ordinary := *a // only this copy escapes to the heap
-	ordinary.plan, ordinary.key = plan, rand.Text()
-	return ordinary.takeOrdinaryRoute()
 }
 
 // awaitUndo reports whether an undo has succeeded before the call had to end.

@@ -84,7 +84,7 @@ type Client struct {
 	// belongs to the same cluster. New sets it unless LOCKD_IGNORE_LEADER_HINTS is empty, 0 or false.
 	IgnoreLeaderHints bool
 	// ShuffleAddrs has the client use its addresses in a random order, so that a fleet spreads over the nodes. New sets
-	// it unless LOCKD_SHUFFLE_ADDRS is empty, 0 or false.
+	// it if LOCKD_SHUFFLE_ADDRS is 1 or true.
 	ShuffleAddrs bool
 	// NoLocalQueue sends every call to the cluster immediately, whatever number of connections that takes. By default,
 	// 32 calls wait there for one lock, and further ones wait in the client, where other clients can overtake them.
@@ -160,7 +160,7 @@ func New(addrs ...string) *Client {
 		Credentials: CredentialsFromEnvironment(),
 		ClusterID:   os.Getenv("LOCKD_CLUSTER_ID"),
 	}
-	c.IgnoreLeaderHints, c.ShuffleAddrs = isSwitchedOn("LOCKD_IGNORE_LEADER_HINTS"), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
+	c.IgnoreLeaderHints, c.ShuffleAddrs = ignoreLeaderHintsFromEnvironment(), isSwitchedOn("LOCKD_SHUFFLE_ADDRS")
 	if err != nil {
 		c.addrErr = fmt.Errorf("%s: %w", source, err)
 	}
@@ -214,7 +214,7 @@ func (c *Client) Lock(ctx context.Context, wants ...Want) (*Lock, error) {
 }
 
 // TryLock takes all locks, or returns ErrHeld if others hold one of them. It gives
-// up after a few seconds if no node answers.
+// up after ten seconds if no node answers.
 func (c *Client) TryLock(ctx context.Context, wants ...Want) (*Lock, error) {
 	return c.TryLockWith(ctx, Options{}, wants...)
 }

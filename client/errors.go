@@ -51,7 +51,7 @@ func newNoAnswerError(failures []error, mayBeDone bool) *Error {
 	return e
 }
 
-// newSupersededError returns the error of a call that a newer one of the same client has replaced before it was sent.
+// newSupersededError returns the error of a call that a newer one of the same client has replaced.
 func newSupersededError(owner string) *Error {
 	return &Error{api.Problem{
 		Status: http.StatusConflict, Code: api.Superseded, Detail: "superseded by a newer call of the same client",

@@ -249,21 +249,29 @@ func ExampleClient_LeadWith() {
 		return nil
 	}
 	connectTo := func(address string) {
-		fmt.Println("following", address)
+		if address != "" {
+			fmt.Println("following", address)
+		}
 		stop()
 	}
 	options := client.Options{Metadata: map[string]string{"address": "10.0.0.7:9000"}}
 	go func() { stopped <- c.LeadWith(ctx, options, "scheduler/leader", schedule) }()
+	known := ""
 	for state, err := range c.Watch(ctx, "scheduler/leader") {
 		if err != nil {
 			break
 		}
+		address := "" // while nobody leads
 		if state.Held {
-			connectTo(state.Holders[0].Metadata["address"])
+			address = state.Holders[0].Metadata["address"]
+		}
+		if address != known {
+			known = address
+			connectTo(address)
 		}
 	}
-	fmt.Println(<-stopped)
+	fmt.Println(errors.Is(<-stopped, context.Canceled))
 	// Output:
 	// following 10.0.0.7:9000
-	// context canceled
+	// true
 }

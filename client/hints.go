@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
+	"strings"
 	"time"
 
 	"lockd/api"
@@ -39,6 +41,12 @@ type hint struct {
 	confirmedUntil time.Duration
 	ignoredUntil   time.Duration
 	cancelProbe    context.CancelFunc // nil unless a probe is running
+}
+
+// ignoreLeaderHintsFromEnvironment counts an unknown value as true, which is always safe.
+func ignoreLeaderHintsFromEnvironment() bool {
+	value := strings.ToLower(os.Getenv("LOCKD_IGNORE_LEADER_HINTS"))
+	return value != "" && value != "0" && value != "false"
 }
 
 // learnFrom notes the cluster and the leader that a response of a node names.

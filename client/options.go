@@ -3,7 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
+	"fmt"
 	"maps"
 	"time"
 )
@@ -40,10 +40,14 @@ func (c *Client) withDefaults(o Options) Options {
 	return o
 }
 
-// check refuses what the cluster could not: with a Hold, it learns the TTL only after the grant.
-func (o *Options) check() error {
-	if o.TTL < time.Second && o.Hold > o.TTL {
-		return errors.New("the TTL must be at least 1s")
+// check refuses what the cluster would accept, or blame on another field: it sees a Hold as the TTL of the lease.
+func (o *Options) check(c *Client) error {
+	const maxHold = 24 * time.Hour
+	switch {
+	case o.Hold > maxHold, o.Hold != c.Hold && o.Hold < time.Millisecond:
+		return fmt.Errorf("a Hold of %v is not from 1ms to %v", o.Hold, maxHold)
+	case o.TTL < time.Second && o.Hold > o.TTL:
+		return fmt.Errorf("a TTL of %v is less than 1s", o.TTL)
 	}
 	return nil
 }

@@ -122,3 +122,14 @@ func TestShuffleAddrs(t *testing.T) {
 		}
 	}
 }
+
+func TestUnusableHoldIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		for _, hold := range []time.Duration{-1, 3600, 25 * time.Hour} {
+			_, err := c.TryLockWith(t.Context(), Options{Hold: hold}, Exclusive("jobs/x"))
+			if err == nil || !strings.Contains(err.Error(), "Hold of "+hold.String()) {
+				t.Errorf("got %v for %v", err, hold)
+			}
+		}
+	})
+}

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,20 +28,23 @@ type supersedeLines struct {
 }
 
 type supersedeLine struct {
-	calls  int
-	newest *supersedingCall // of those that wait
+	calls int
+	// live has the calls that have not returned, the oldest first.
+	live []*supersedingCall
 
 	turn      chan struct{}    // a semaphore for one call, which guards unordered
 	unordered *supersedingCall // that has begun last, until the cluster is known to have ordered it
 }
 
 type supersedingCall struct {
-	owner   string
-	request *Request        // the copy; nil if the call does not wait
-	running context.Context // is done when the call has ended and is withdrawn
+	owner      string
+	waits      bool
+	superseded chan error      // has room for one
+	request    *Request        // the copy; nil if the call does not wait
+	running    context.Context // is done when the call has ended and is withdrawn
 }
 
-func (s *supersedeLines) join(name api.LockName, call *supersedingCall, waits bool) *supersedeLine {
+func (s *supersedeLines) join(name api.LockName, call *supersedingCall) *supersedeLine {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byLock == nil {
@@ -51,9 +56,7 @@ func (s *supersedeLines) join(name api.LockName, call *supersedingCall, waits bo
 		s.byLock[name] = line
 	}
 	line.calls++
-	if waits {
-		line.newest = call
-	}
+	line.live = append(line.live, call)
 	return line
 }
 
@@ -65,10 +68,30 @@ func (s *supersedeLines) leave(name api.LockName, line *supersedeLine) {
 	}
 }
 
-func (s *supersedeLines) newestOf(line *supersedeLine) *supersedingCall {
+// successorOf returns the newest of the calls that wait and came after one, or nil.
+func (s *supersedeLines) successorOf(line *supersedeLine, call *supersedingCall) *supersedingCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return line.newest
+	for _, newer := range slices.Backward(line.live[slices.Index(line.live, call)+1:]) {
+		if newer.waits {
+			return newer
+		}
+	}
+	return nil
+}
+
+// noteReturn records that a call returns. If the cluster has accepted it, the older calls end too: their requests may
+// be stuck at a node, so that the cluster has not superseded them, and would grant their retries once the lock is free.
+func (s *supersedeLines) noteReturn(line *supersedeLine, call *supersedingCall, wasAccepted bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.Index(line.live, call)
+	for _, older := range line.live[:i] {
+		if wasAccepted && len(older.superseded) == 0 {
+			older.superseded <- newSupersededError(call.owner)
+		}
+	}
+	line.live = slices.Delete(line.live, i, i+1)
 }
 
 // acquireInOrder takes the ordinary route for a superseding call, after the client's earlier ones.
@@ -76,17 +99,22 @@ func (a *acquisition) acquireInOrder() (*Lock, error) {
 	lines, name := &a.client.supersedeLines, a.names[0]
 	a.key = rand.Text()
 	running, stop := context.WithCancel(context.Background())
-	call := &supersedingCall{owner: a.options.Owner, running: running}
-	line := lines.join(name, call, a.plan.requestWait > 0)
+	call := &supersedingCall{
+		owner: a.options.Owner, waits: a.plan.requestWait > 0, superseded: make(chan error, 1), running: running,
+	}
+	a.superseded = call.superseded
+	line := lines.join(name, call)
 	end := func() {
 		stop()
 		lines.leave(name, line)
 	}
 	if err := a.takeTurn(line, call); err != nil {
+		lines.noteReturn(line, call, false)
 		end()
 		return nil, err
 	}
 	l, err := a.takeOrdinaryRoute()
+	lines.noteReturn(line, call, err == nil || errors.Is(err, ErrSuperseded) || call.waits && errors.Is(err, ErrHeld))
 	if a.withdrawal == nil {
 		end()
 	} else {
@@ -113,10 +141,12 @@ func (a *acquisition) takeTurn(line *supersedeLine, call *supersedingCall) error
 	if ctx.Err() != nil {
 		return errNoAnswer
 	}
-	a.plan = a.plan.rest(c.clock()).withShortRequests()
-	if a.plan.requestWait > 0 {
-		if newest := c.supersedeLines.newestOf(line); newest != call {
-			return newSupersededError(newest.owner)
+	// A brief wait must not turn into a try, which supersedes nothing.
+	now := c.clock()
+	a.plan = newWaitPlan(now, max(a.plan.end-now, min(a.plan.requestWait, orderingWait))).withShortRequests()
+	if call.waits {
+		if successor := c.supersedeLines.successorOf(line, call); successor != nil {
+			return newSupersededError(successor.owner)
 		}
 		call.request = a.acquireRequest(orderingWait)
 	}

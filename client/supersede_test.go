@@ -1,11 +1,13 @@
 package client
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -158,4 +160,26 @@ func TestSupersedingCallWaitsForAClusterThatHasNotSeenIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCallThatIsCancelledBeforeItIsSentSupersedesNothing(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		startBusyCluster(t, f)
+		cancelled, cancel := context.WithTimeout(t.Context(), orderingWait/2)
+		defer cancel()
+		errs := make([]error, 3)
+		var running sync.WaitGroup
+		for i, o := range []Options{{Owner: "oldest"}, {Owner: "brief", MaxWait: orderingWait / 2}, {Owner: "cancelled"}} {
+			ctx := t.Context()
+			if o.Owner == "cancelled" {
+				ctx = cancelled
+			}
+			running.Go(func() { _, errs[i] = c.LockWith(ctx, o, newestDeploy) })
+			time.Sleep(time.Millisecond)
+		}
+		running.Wait()
+		if !errors.Is(errs[0], ErrSuperseded) || !errors.Is(errs[1], ErrHeld) || f.elapsed() > time.Second {
+			t.Errorf("after %v: %v", f.elapsed(), errs)
+		}
+	})
 }

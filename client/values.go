@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -53,10 +54,9 @@ func unquote(text string) string {
 	return text
 }
 
-// isSwitchedOn reads a variable for a setting that is always safe, so an unknown value counts as true.
 func isSwitchedOn(variable string) bool {
 	value := strings.ToLower(unquote(os.Getenv(variable)))
-	return value != "" && value != "0" && value != "false"
+	return slices.Contains([]string{"1", "true", "yes", "on"}, value)
 }
 
 // cleanSecret is unquote for a secret, which may have been copied together with the scheme of its header.
