@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"sync"
@@ -44,6 +45,25 @@ func crowd(s *scene) {
 	working.Wait()
 	if err := errors.Join(errs...); err != nil {
 		s.t.Fatalf("the crowd is not served: %v", err)
+	}
+}
+
+// All connections break late in a wait. Its retry would last much longer, and yet the call ends with a refusal.
+func waitEndsAfterRetry(s *scene) {
+	const wait, breakAfter = 20 * time.Second, 16 * time.Second
+	s.rivalTakes(s.lock)
+	breakAt := sync.OnceValue(func() time.Time { return time.Now().Add(breakAfter) })
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if time.Now().Before(breakAt()) {
+			var cancel context.CancelFunc
+			r.ctx, cancel = context.WithDeadline(r.ctx, breakAt())
+			defer cancel()
+		}
+		return forward(r)
+	})
+	err := s.requireNoGrant(s.startClient(longTTL).Begin(adapter.Acquire(wait, s.lock)))
+	if adapter.OutcomeOf(err) != adapter.Refused {
+		s.t.Fatalf("the wait ends with %v, want the outcome %s", err, adapter.Refused)
 	}
 }
 

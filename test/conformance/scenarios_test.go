@@ -48,6 +48,8 @@ var scenarios = []scenario{
 	{name: "superseded-lost-response", run: supersededLostResponse},
 	{name: "superseding-late-grant", run: supersedingLateGrant},
 	{name: "superseding-in-order", run: supersedingInOrder, isForLibraries: true},
+	{name: "superseded-at-hung-node", run: supersededAtHungNode, isForLibraries: true},
+	{name: "wait-ends-after-retry", run: waitEndsAfterRetry},
 	{name: "crowd", run: crowd, isForLibraries: true},
 	{name: "slow-node", run: slowNode},
 	{name: "outage", run: outage},

@@ -81,6 +81,34 @@ func supersedingInOrder(s *scene) {
 	s.requireGrant(newer, s.lock)
 }
 
+// The older call's long requests never arrive, so the cluster cannot supersede them. It must not run afterwards.
+func supersededAtHungNode(s *scene) {
+	release := s.rivalTakes(s.lock)
+	var olderRequests atomic.Int64
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		isOlder := bytes.Contains(r.body, []byte("older call")) && !r.isWithdrawal()
+		if isOlder && !bytes.Contains(r.body, []byte(`"100ms"`)) {
+			olderRequests.Add(1)
+			return hang(r, forward)
+		}
+		return forward(r)
+	})
+	c, command := s.startClient(longTTL), adapter.Acquire(adapter.Forever, s.lock)
+	command.Supersede, command.Owner = true, "older call"
+	older := c.Begin(command)
+	s.await("the proxy has the older request", func() bool { return olderRequests.Load() > 0 })
+	command.Owner = ""
+	newer := c.Begin(command)
+	s.awaitQueued(newer, s.lock)
+	release()
+	s.requireGrant(newer, s.lock)
+	s.release(newer, s.lock)
+	s.proxy.inject(noFault)
+	if err := s.requireNoGrant(older); adapter.OutcomeOf(err) != adapter.Superseded {
+		s.t.Fatalf("the older call ends with %v, want the outcome %s", err, adapter.Superseded)
+	}
+}
+
 func (s *scene) beginSuperseding() *adapter.Call {
 	command := adapter.Acquire(adapter.Forever, s.lock)
 	command.Supersede = true

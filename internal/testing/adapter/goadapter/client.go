@@ -19,7 +19,7 @@ func newClientBackend(owner string, ttl time.Duration) *clientBackend {
 	c := client.New()
 	c.Owner, c.TTL = owner, ttl
 	if token := os.Getenv(adapter.TokenVariable); token != "" {
-		c.Credentials.AccessToken = token
+		c.Credentials = client.Credentials{AccessToken: token}
 	}
 	return &clientBackend{c}
 }
