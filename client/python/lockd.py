@@ -706,6 +706,8 @@ class Lock:
 
     @_WatchedExit
     def __exit__(self, exc_type, exc_value, traceback):
+        if sys.is_finalizing():  # a thread may have been stopped with the client's mutex, so the lease has to expire
+            return
         grant = self._grant
         try:
             grant.release()
@@ -840,6 +842,8 @@ class Mutex:
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
+        if sys.is_finalizing():  # see Lock.__exit__
+            return
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
