@@ -19,12 +19,14 @@ import (
 // wait. Instead, a client with many waits first tries a lock without waiting, so that a free one needs no connection of
 // its own.
 const (
-	maxWaitsPerLock  = 32
-	maxSpares        = 8
-	manyWaits        = maxWaitsPerLock + 8
-	maxShortRequests = 32
+	maxWaitsPerLock = 32
+	maxSpares       = 8
+	manyWaits       = maxWaitsPerLock + 8
+	// maxShortRequests is greater than in the other clients, whose single thread could not keep more busy. With 32, the
+	// multi-locks of 256 goroutines share fewer writes at the nodes, and lose almost half their rate.
+	maxShortRequests = 256
 	// maxShortRequestsPerLine leaves room for others while the group of one namespace has no leader.
-	maxShortRequestsPerLine = 24
+	maxShortRequestsPerLine = maxShortRequests * 3 / 4
 )
 
 // crowd has the bounds of a client. Its channels are semaphores, which admit senders in order.
