@@ -149,13 +149,14 @@ func TestHungNodeDelaysQueuedCallsOnce(t *testing.T) {
 func TestDeadlineAtAHungNodeMovesTheBatch(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		f.hangAt("a")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		const timeout = hedgeDelay / 2 // later, a second node would grant the lock
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		if _, err := c.Lock(ctx, Exclusive("a/x")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
 		cycle(t, c, "a/y")
-		if err := c.Close(); err != nil || f.elapsed() > time.Second+minRetryPause {
+		if err := c.Close(); err != nil || f.elapsed() > timeout+minRetryPause {
 			t.Errorf("got %v after %v", err, f.elapsed())
 		}
 		f.wantAllFree()
