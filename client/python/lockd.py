@@ -340,7 +340,7 @@ class Client:
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         )
-        return Lock(self, want, on_lost, _is_with_next(sys._getframe().f_back))
+        return Lock._take(self, want, on_lost, _is_with_next(sys._getframe().f_back))
 
     def mutex(
         self, *names: str, reentrant: bool = False, wait: "float | None" = None, shared: bool = False,
@@ -359,7 +359,7 @@ class Client:
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         )
-        return Mutex(self, want.description, functools.partial(Lock, self, want, on_lost, True), reentrant)
+        return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
     def state(self, name: str) -> "dict[str, Any]":
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
@@ -403,7 +403,7 @@ class Client:
             try:
                 with self._changed:
                     self._changed.wait_for(lambda: self._is_closed, terms.pause)
-                lock = Lock(self, want, on_lost, True)
+                lock = Lock._take(self, want, on_lost, True)
             except ClientClosed:
                 return
             try:
@@ -669,7 +669,20 @@ class Lock:
     are the first ones. Unless the call asked for them, the lists are empty and the others are None.
     """
 
-    def __init__(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
+    def __init__(
+        self, client: Client, description: str, path: str, body: dict, wait: "float | None", on_lost: object,
+        cancellation: object = None,
+    ) -> None:
+        """Deprecated: call Client.lock. cancellation has no effect."""
+        self._start(client, _Want.of_request(client, description, path, body, wait), on_lost, False)
+
+    @classmethod
+    def _take(cls, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> "Lock":
+        lock = cls.__new__(cls)
+        lock._start(client, want, on_lost, is_for_block)
+        return lock
+
+    def _start(self, client: Client, want: "_Want", on_lost: object, is_for_block: bool) -> None:
         if on_lost:
             _refuse_lazy_function(on_lost)
         self._client = client
@@ -1588,6 +1601,19 @@ class _Want:
         else:
             self.path = "/v1/multilock/acquire"
             self.body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in self.names]
+
+    @classmethod
+    def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
+        """Return what the arguments of the Lock constructor ask for. Their path lacks the word "acquire"."""
+        route, mark, query = path.partition("?")
+        if "locks" in body:
+            names = ["%(namespace)s/%(lock)s" % terms for terms in body["locks"]]
+        else:
+            namespace, _, lock = map(urllib.parse.unquote, route.split("/")[3:6])
+            names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
+        want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
+        want.description, want.path, want.body = description, route + "acquire" + mark + query, body
+        return want
 
     def message(self, key: str, wait: float) -> _Message:
         return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace)
