@@ -221,6 +221,7 @@ class Client:
         self._shuffles = _is_switched_on("LOCKD_SHUFFLE_ADDRS") if shuffle is None else shuffle
         self._has_local_queue = local_queue
         self._is_closed = False
+        self._is_finalizing = False
         self._reset()
         _clients.add(self)
 
@@ -238,6 +239,8 @@ class Client:
             with _process_mutex():
                 if self._pid != pid:
                     self._leave_locks_to_parent()
+        if sys.is_finalizing() and not self._is_finalizing:  # Python may have stopped a thread that has the mutex
+            self._condition, self._is_finalizing = _Condition(), True
         return self._condition
 
     def _leave_locks_to_parent(self) -> None:
@@ -719,8 +722,6 @@ class Lock:
 
     @_WatchedExit
     def __exit__(self, exc_type, exc_value, traceback):
-        if sys.is_finalizing():  # a thread may have been stopped with the client's mutex, so the lease has to expire
-            return
         grant = self._grant
         try:
             grant.release()
@@ -855,8 +856,6 @@ class Mutex:
 
     @_WatchedExit
     def __exit__(self, exc_type: object, exc_value: object, traceback: object) -> None:
-        if sys.is_finalizing():  # see Lock.__exit__
-            return
         owner = _block_owner(sys._getframe())
         with self._client._changed:
             before = {entry.lock for entry in self._entries if entry.lock}
@@ -2352,7 +2351,8 @@ class _Grant:
 
     def _send_release(self, timeout: float, on_done: "Callable[[Exception | None], object]") -> None:
         now = _clock()
-        if now >= self._valid_until or self._pid != os.getpid():  # the parent may still be stopping its work
+        # After a fork, the parent may still be stopping its work. While Python shuts down, no thread sends requests.
+        if now >= self._valid_until or self._pid != os.getpid() or sys.is_finalizing():
             on_done(None)
             return
         engine = self._client._current_engine()

@@ -124,5 +124,22 @@ held("orphans/exit")
 next(generator)
 threading.Thread(target=time.sleep, args=(3600,), daemon=True).start()
 `, nil},
+		{"at exit, beside a thread that was stopped with the client's mutex", `
+import os, sys
+class Owner:
+    def __init__(self):
+        self.lock, self.mutex = client.lock("orphans/stopped"), client.mutex("orphans/mutex")
+        self.mutex.__enter__()
+    def __del__(self, write=os.write):
+        self.lock.check()
+        self.lock.release()
+        self.mutex.__exit__(None, None, None)
+        write(1, b"finalized\n")
+sys.modules["owner"] = Owner()
+stopped = threading.Thread(target=client._changed.acquire)
+stopped.start()
+stopped.join()
+threading.Thread(target=time.sleep, args=(3600,), daemon=True).start()
+`, []string{"finalized"}},
 	})
 }
