@@ -11,6 +11,8 @@ const https = require("node:https");
  */
 
 const MAX_IDLE = 32;
+// The addresses of a DNS name can keep changing.
+const MAX_RESERVED = 16;
 // The timeout closes an idle socket before a node or a proxy does.
 const AGENT_OPTIONS = { keepAlive: true, timeout: 45000, maxSockets: 1 };
 
@@ -22,7 +24,7 @@ class Connections {
   constructor() {
     /** @type {Connection[]} The one that was used last is at the end. */
     this.idle = [];
-    /** @type {Map<Node, Connection>} */
+    /** @type {Map<Node, Connection>} In the order of their last use. */
     this.reserved = new Map();
   }
 
@@ -53,7 +55,13 @@ class Connections {
   put(connection, isForHolder) {
     const spare = isForHolder ? this.reserved.get(connection.node) : connection;
     if (isForHolder) {
+      this.reserved.delete(connection.node);
       this.reserved.set(connection.node, connection);
+    }
+    if (this.reserved.size > MAX_RESERVED) {
+      const [oldest] = this.reserved.values();
+      this.reserved.delete(oldest.node);
+      oldest.agent.destroy();
     }
     if (spare && this.idle.push(spare) > MAX_IDLE) {
       this.idle.shift()?.agent.destroy();

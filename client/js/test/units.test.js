@@ -4,6 +4,7 @@ const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const { parseAddresses } = require("../src/addresses");
 const { newClock } = require("../src/clock");
+const { Connections } = require("../src/connections");
 const { Grant } = require("../src/grant");
 const { NodeList } = require("../src/nodes");
 const { WaitPlan } = require("../src/wait-plan");
@@ -96,4 +97,20 @@ test("clients spread over the addresses of a name, and over a list only if it is
     }
     assert.deepEqual([...first].sort(), want);
   }
+});
+
+test("connections for holders do not add up while the addresses of a name change", () => {
+  const connections = new Connections();
+  const renewAt = (node) => {
+    const connection = connections.take(node, true);
+    connections.put(connection, true);
+    return connection;
+  };
+  const newNode = () => ({ address: { isTLS: false } });
+  const inUse = renewAt(newNode());
+  for (let i = 0; i < 100; i++) {
+    renewAt(newNode());
+    assert.equal(renewAt(inUse.node), inUse);
+  }
+  assert.equal(connections.reserved.size, 16);
 });
