@@ -56,15 +56,24 @@ func TestGeventThreadPool(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/usr/bin/python3", "-B", "-c", `
-from gevent import get_hub, monkey
+from gevent import get_hub, monkey, threadpool
 monkey.patch_all()
-import lockd
+import lockd, os
 client = lockd.Client(ttl=4)
 work = lambda: client.lock("gevent/a").release()
 get_hub().threadpool.apply(work)
 with client.lock("gevent/b") as lock:
     get_hub().threadpool.apply(work)
     lock.wait_lost(5)
+
+    # A pool replaces threads that were idle. Their files must not add up.
+    files = []
+    for _ in range(20):
+        pool = threadpool.ThreadPool(1)
+        pool.apply(work)
+        pool.kill()
+        files.append(len(os.listdir("/dev/fd")))
+    assert min(files[10:]) < files[0] + 20, files
 `)
 	cmd.Dir, cmd.Env = n.moduleDir, append(os.Environ(), "LOCKD_ADDR="+n.Addr())
 	if output, err := cmd.CombinedOutput(); err != nil {

@@ -258,6 +258,7 @@ class Client:
         runtime = _current_runtime()
         with self._changed:
             if runtime not in self._engines:
+                self._engines = {other: engine for other, engine in self._engines.items() if not other.is_closed}
                 engine = self._engines[runtime] = _Engine(self, runtime)
                 if self._held or self._untold:
                     for keeper in engine.shortener, engine.renewer, engine.alarm:
@@ -1117,6 +1118,8 @@ class _Loop:
         """Have the loop call a function. Raise RuntimeError if its thread has exited and cannot be started."""
         if sys.is_finalizing():  # no other thread runs any more, and starting one would hang
             raise RuntimeError("the interpreter is shutting down")
+        if self.sockets[1].fileno() < 0:
+            raise RuntimeError("the thread of the loop has ended")
         self.callbacks.append(callback)
         if self.running.locked():
             with contextlib.suppress(BlockingIOError):  # there are bytes enough
@@ -1190,18 +1193,14 @@ class _Loop:
         except (Exception, SystemExit):  # others still need this thread
             logging.getLogger("lockd").exception("%s: a callback has failed", self.name)
 
-    def close(self) -> None:
-        with contextlib.suppress(OSError):  # a child does not inherit a kqueue
-            self.selector.close()
-        for sock in self.sockets:
-            sock.close()
-
 
 class _Runtime:
     """The threads and connections of a process. Its clients share them, so a client for each request costs little."""
 
     def __init__(self) -> None:
         self.loops = []
+        self.thread = None  # under gevent, the id of the native thread
+        self.is_closed = False
         self.connections = _Connections()
         self.requests = self.add_loop("lockd requests", self.connections)
         # Beside threads that compute, each system call waits for the GIL. A crowd would then starve the renewals.
@@ -1215,8 +1214,15 @@ class _Runtime:
 
     def close(self) -> None:
         """Close the files, and send nothing: after a fork, the parent still uses them."""
-        for resource in self.loops + list(self.connections.all):
-            resource.close()
+        self.is_closed = True
+        for loop in self.loops:
+            # A child does not inherit a kqueue, and gevent refuses once the thread has ended.
+            with contextlib.suppress(OSError, ValueError):
+                loop.selector.close()
+            for sock in loop.sockets:
+                _close_socket(sock)
+        for connection in list(self.connections.all):
+            connection.close()
 
     __del__ = close
 
@@ -1228,7 +1234,24 @@ def _current_runtime() -> _Runtime:
     """Return the runtime of this process. Under gevent each native thread has one, as no other runs its greenlets."""
     has_greenlets = threading.get_ident.__module__ != "_thread"
     key = (os.getpid(), threading.get_ident, has_greenlets and threading.get_native_id())
-    return _runtimes.get(key) or _runtimes.setdefault(key, _Runtime())
+    runtime = _runtimes.get(key)
+    if not runtime:
+        runtime = _Runtime()
+        if has_greenlets:
+            _replace_ended_runtimes(runtime)
+    return _runtimes.setdefault(key, runtime)
+
+
+def _replace_ended_runtimes(runtime: _Runtime) -> None:
+    """Tie a runtime to the current native thread, and close those whose thread has ended, as in a pool."""
+    earlier = list(_runtimes.items())  # before the frames, which lack a thread that starts later
+    frames = sys._current_frames()
+    runtime.thread = {frame: thread for thread, frame in frames.items()}[sys._getframe()]
+    for key, old in earlier:
+        # A thread can get the id of one that has ended.
+        has_ended = old.thread is not None and (old.thread not in frames or old.thread == runtime.thread)
+        if has_ended and _runtimes.pop(key, None):
+            old.close()
 
 
 class _Ticket:
@@ -1950,8 +1973,10 @@ class _Acquisition(_Job):
         is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
         if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
             return  # the others keep the place
-        # It is no failure if a proxy ends each request after a while.
-        self.failures = 0 if has_waited else self.failures + 1
+        # It is no failure if a request has lasted its wait, or if a proxy ends each one after a while. A pause that grew
+        # would outlast the other request, and lose the place.
+        has_lasted = is_held and now - request.sent_at > self.plan.request_wait / 2
+        self.failures = 0 if has_waited or has_lasted else self.failures + 1
         self.set_timer("next request", now + _pause_after(self.failures), self.send_in_turn)
 
     def change_key(self, answer: "dict | LockdError") -> None:
@@ -2751,7 +2776,15 @@ class _Connection:
 
     def close(self) -> None:
         self.connections.all.discard(self)
-        self.sock.close()
+        _close_socket(self.sock)
+
+
+def _close_socket(sock: socket.socket) -> None:
+    native = getattr(sock, "_sock", sock)
+    try:
+        sock.close()
+    except ValueError:  # gevent cannot close a socket of a thread that has ended
+        native.close()
 
 
 class _Connections:
