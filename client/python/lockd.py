@@ -1973,8 +1973,8 @@ class _Acquisition(_Job):
         is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
         if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
             return  # the others keep the place
-        # It is no failure if a request has lasted its wait, or if a proxy ends each one after a while. A pause that grew
-        # would outlast the other request, and lose the place.
+        # It is no failure if a request has lasted its wait, or if a proxy ends each one after a while. A pause that
+        # grew would outlast the other request, and lose the place.
         has_lasted = is_held and now - request.sent_at > self.plan.request_wait / 2
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
         self.set_timer("next request", now + _pause_after(self.failures), self.send_in_turn)
@@ -2458,7 +2458,7 @@ class _Grant:
     def _plan_telling(self) -> None:
         self._is_being_told = True
         self._client._untold.append(self)
-        with contextlib.suppress(RuntimeError):  # the interpreter is shutting down
+        with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
             self._alarm.step_by(0)
 
 

@@ -234,7 +234,7 @@ with lockd.Client().lock("jobs/nightly"), open("%s", "a") as f:
 		waitForQueue(t, n, "jobs/nightly", i+1)
 	}
 	for _, p := range waiting {
-		for range 6 { // the first one has ended
+		for range 14 { // enough for a pause that grows after each request to outlast the next
 			p.want("/v1/namespaces/jobs/locks/nightly/acquire")
 		}
 	}
