@@ -202,7 +202,7 @@ func TestBoundedWaitEndsWithRefusal(t *testing.T) {
 						t.Errorf("took %v", took)
 					}
 					c.cleanups.Wait()
-					if q.body != f.requests[len(f.requests)-1].body {
+					if q.body != f.all()[len(f.all())-1].body {
 						t.Error("a request followed the refusal")
 					}
 				})
@@ -354,8 +354,8 @@ func TestRefusals(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 				f.answer = func(*fakeRequest) any { return refusal }
 				_, err := c.Lock(t.Context(), Exclusive("jobs/nightly"))
-				if e, ok := errors.AsType[*Error](err); !ok || e.Code != refusal.Code || e.Status != refusal.Status || len(f.requests) != 1 {
-					t.Errorf("%d requests: %v", len(f.requests), err)
+				if e, ok := errors.AsType[*Error](err); !ok || e.Code != refusal.Code || e.Status != refusal.Status || len(f.all()) != 1 {
+					t.Errorf("%d requests: %v", len(f.all()), err)
 				}
 			})
 		})
@@ -369,13 +369,13 @@ func TestTooManyRequests(t *testing.T) {
 		tooMany := problem(http.StatusTooManyRequests, api.QuotaExceeded)
 		tooMany.Quota, tooMany.RetryAfterMillis = api.CallerRate, 400
 		f.answer = func(*fakeRequest) any {
-			if len(f.requests) < 3 {
+			if len(f.all()) < 3 {
 				return tooMany
 			}
 			return grantFor(DefaultTTL)
 		}
-		if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil || len(f.requests) != 3 || f.elapsed() < 400*time.Millisecond {
-			t.Errorf("%d requests in %v: %v", len(f.requests), f.elapsed(), err)
+		if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil || len(f.all()) != 3 || f.elapsed() < 400*time.Millisecond {
+			t.Errorf("%d requests in %v: %v", len(f.all()), f.elapsed(), err)
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestProxyThatFailsOnlyBatchesIsAvoided(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		f.requests = nil
+		f.forgetRequests()
 		take(t, c, "b/x")
 		if sent := f.batches(); len(sent) > 0 {
 			t.Errorf("the next call has sent %v", sent)

@@ -84,8 +84,8 @@ func TestConcurrentCallsShareRequestsAndLanes(t *testing.T) {
 				}
 			}
 		}
-		if len(lanes) > 2*maxSenders || len(f.requests) > callers*rounds/20 {
-			t.Errorf("%d requests in %d lanes", len(f.requests), len(lanes))
+		if len(lanes) > 2*maxSenders || len(f.all()) > callers*rounds/20 {
+			t.Errorf("%d requests in %d lanes", len(f.all()), len(lanes))
 		}
 	})
 }
@@ -151,7 +151,7 @@ func TestHintSurvivesAClusterWithoutBatches(t *testing.T) {
 		f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return problem(http.StatusConflict, api.NotBatchable) }
 		cycle(t, c, "a/x")
 		time.Sleep(upgradePause)
-		f.requests = nil
+		f.forgetRequests()
 		cycle(t, c, "a/x")
 		f.wantRequests("batch@hint acquire@hint release@hint")
 	})
@@ -242,7 +242,7 @@ func TestRefusedBatchFallsBack(t *testing.T) {
 				isReported := false
 				c.ObserveCall = func(call Call) { isReported = isReported || call.Err != nil }
 				cycle(t, c, "a/x")
-				f.requests = nil
+				f.forgetRequests()
 				f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return tc.refusal }
 				cycle(t, c, "a/x")
 				time.Sleep(tc.pause - time.Nanosecond)

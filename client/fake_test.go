@@ -118,11 +118,23 @@ func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(strings.NewReader(string(raw)))}, nil
 }
 
-// sent returns the requests for an action, in the order in which they were sent.
-func (f *fakeCluster) sent(action string) []*fakeRequest {
+// all returns the requests in the order in which they were sent. Tests use it in place of the field, because the client
+// also sends in the background.
+func (f *fakeCluster) all() []*fakeRequest {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(f.requests), func(r *fakeRequest) bool { return !r.isFor(action) })
+	return slices.Clone(f.requests)
+}
+
+// sent returns the requests for an action, in the order in which they were sent.
+func (f *fakeCluster) sent(action string) []*fakeRequest {
+	return slices.DeleteFunc(f.all(), func(r *fakeRequest) bool { return !r.isFor(action) })
+}
+
+func (f *fakeCluster) forgetRequests() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.requests = nil
 }
 
 var errConnection = errors.New("connection refused")

@@ -44,8 +44,8 @@ func TestForbiddenPlaceholderAtAnOlderNode(t *testing.T) {
 				return &api.Problem{Status: http.StatusForbidden, Code: "forbidden", Needs: needs}
 			}
 			err := c.Do(t.Context(), Request{Lock: api.LockName{Namespace: "jobs", Lock: "a/b"}}, nil)
-			if codeOf(err) != "forbidden" || len(f.requests) != wantRequests {
-				t.Errorf("%s: %d requests, want %d: %v", needs, len(f.requests), wantRequests, err)
+			if codeOf(err) != "forbidden" || len(f.all()) != wantRequests {
+				t.Errorf("%s: %d requests, want %d: %v", needs, len(f.all()), wantRequests, err)
 			}
 		})
 	}

@@ -30,8 +30,8 @@ func TestWantsThatCannotBeSent(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 			_, err := c.Lock(t.Context(), wants...)
-			if err == nil || !strings.Contains(err.Error(), message) || len(f.requests) > 0 {
-				t.Errorf("got %v after %d requests, want %q", err, len(f.requests), message)
+			if err == nil || !strings.Contains(err.Error(), message) || len(f.all()) > 0 {
+				t.Errorf("got %v after %d requests, want %q", err, len(f.all()), message)
 			}
 		})
 	}

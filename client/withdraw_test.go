@@ -38,10 +38,10 @@ func TestCancelledWaitIsWithdrawnImmediately(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 				cancelWait(t, c, f, wants, func(*fakeRequest) any { return noContent{} })
-				if len(f.requests) != 2 || f.elapsed() != time.Second {
-					t.Fatalf("%d requests in %v, want the acquire and its withdrawal", len(f.requests), f.elapsed())
+				if len(f.all()) != 2 || f.elapsed() != time.Second {
+					t.Fatalf("%d requests in %v, want the acquire and its withdrawal", len(f.all()), f.elapsed())
 				}
-				acquire, withdrawal := f.requests[0], f.requests[1]
+				acquire, withdrawal := f.all()[0], f.all()[1]
 				isSameLock := withdrawal.URL.Path == acquire.URL.Path &&
 					withdrawal.URL.Query().Get("lock") == acquire.URL.Query().Get("lock")
 				isSameRequest := withdrawal.key == acquire.key && withdrawal.body == acquire.body
@@ -61,8 +61,8 @@ func TestWithdrawalIsRetriedAtAnotherNode(t *testing.T) {
 			}
 			return noContent{}
 		})
-		if last := f.requests[len(f.requests)-1]; len(f.requests) != 3 || !last.isWithdrawal() || last.node != "b" {
-			t.Errorf("%d requests, the last one to %s", len(f.requests), last.URL)
+		if last := f.all()[len(f.all())-1]; len(f.all()) != 3 || !last.isWithdrawal() || last.node != "b" {
+			t.Errorf("%d requests, the last one to %s", len(f.all()), last.URL)
 		}
 	})
 }
