@@ -54,7 +54,10 @@ lockd leases 990kv61npojr0iup3umcbm1vubugspao`,
 	"lockd leases end": `
 lockd leases end 990kv61npojr0iup3umcbm1vubugspao --reason "host-3 hangs"
 # Only if the holder has certainly stopped.
-lockd leases end 990kv61npojr0iup3umcbm1vubugspao --reason "host-3 is powered off" --now`,
+lockd leases end 990kv61npojr0iup3umcbm1vubugspao --reason "host-3 is powered off" --now
+# List all leases of a host. Then end them, here without a prompt.
+lockd leases end --host host-3 --dry-run
+lockd leases end --host host-3 --reason "host-3 has died" --yes`,
 	"lockd status": `
 # Who has waited longest, and for whom?
 lockd status

@@ -18,7 +18,7 @@ var layers = [][]string{
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
-	{"httpapi/guard", "sharding/ring"},
+	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding"},

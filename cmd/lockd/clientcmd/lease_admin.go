@@ -27,7 +27,11 @@ const leasesHelp = `List leases with the locks that they hold, or show one lease
 from the column LEASE of this list, or of lockd status NAME.`
 
 const endLeaseHelp = `End a lease: it loses all its locks, and its waiting requests are refused. Other clients can acquire
-the locks once the former holder must have stopped, which is after its TTL, or immediately with --now.`
+the locks once the former holder must have stopped, which is after its TTL, or immediately with --now.
+
+With --host instead of ID, list all leases of a host, ask for confirmation, and end exactly those.
+NAME is the host's whole name as the owners have it: host-3 selects neither host-38 nor
+host-3.example.com. Without a terminal, nothing is ended unless --yes is given.`
 
 // leasesCall is a call of lockd leases.
 type leasesCall struct {
@@ -35,6 +39,9 @@ type leasesCall struct {
 	owner  string
 	reason string
 	now    bool
+	host   string
+	yes    bool
+	dryRun bool
 }
 
 // leasesCommand is lockd leases: it shows and ends the leases of other clients.
@@ -51,14 +58,30 @@ func leasesCommand() *cobra.Command {
 	cmd.Flags().StringVar(&c.owner, "owner", "", "list only leases whose owner contains this `text`")
 	cmdline.RecordUses(cmd.Flags(), "owner")
 	c.bindFlags(cmd.PersistentFlags())
-	end := c.verb("end ID --reason TEXT [--now]", "end a lease and take all its locks away",
-		cobra.ExactArgs(1), c.endLease)
+	end := c.verb("end {ID | --host NAME} --reason TEXT [--now]",
+		"end a lease, or all leases of a host, and take their locks away", checkEndArgs, c.endLeases)
 	end.Long = endLeaseHelp
 	end.Flags().StringVar(&c.reason, "reason", "", "`text` for the audit log and the locks' events (required)")
 	end.Flags().BoolVar(&c.now, "now", false,
 		"free the locks immediately, even though their holder may still be working")
+	end.Flags().StringVar(&c.host, "host", "", "list the leases of the host with this `name`, then end them")
+	end.Flags().BoolVar(&c.yes, "yes", false, "with --host: skip the confirmation prompt")
+	end.Flags().BoolVar(&c.dryRun, "dry-run", false, "with --host: only list the leases")
+	cmdline.RecordUses(end.Flags(), "host")
 	cmd.AddCommand(end)
 	return cmd
+}
+
+func checkEndArgs(cmd *cobra.Command, args []string) error {
+	switch hasHost := cmd.Flags().Changed("host"); {
+	case hasHost && len(args) > 0:
+		return errors.New("ID and --host exclude each other")
+	case hasHost:
+		return nil
+	case len(args) == 0:
+		return errors.New("give the ID of a lease, or --host NAME")
+	}
+	return cobra.ExactArgs(1)(cmd, args)
 }
 
 var leaseIDPattern = regexp.MustCompile(`^[0-9a-z]{32}$`)
@@ -117,9 +140,11 @@ func (c *leasesCall) listLeases(ctx context.Context) error {
 			fmt.Fprintln(out, "no leases")
 			return
 		}
-		writeTable(out, "LEASE OWNER LAST-HEARD EXPIRES-IN HOLDS WAITS-FOR", rows)
+		writeTable(out, leaseHeadings, rows)
 	})
 }
+
+const leaseHeadings = "LEASE OWNER LAST-HEARD EXPIRES-IN HOLDS WAITS-FOR"
 
 func leaseRow(l *api.Lease) []string {
 	heard, expires := leaseTimes(l)
@@ -175,6 +200,17 @@ type endedLease struct {
 	Owner   string `json:"owner"`
 	api.Revocation
 	LockDelay string `json:"lock_delay"` // after which others can have the locks
+}
+
+func (c *leasesCall) endLeases(ctx context.Context) error {
+	if len(c.Args) == 0 {
+		return c.endHostLeases(ctx)
+	}
+	if c.dryRun {
+		return cli.Usagef(`--dry-run needs --host; "lockd leases ID" shows what one lease holds`)
+	}
+	c.WarnUnused("only --host prompts", "yes")
+	return c.endLease(ctx)
 }
 
 func (c *leasesCall) endLease(ctx context.Context) error {

@@ -1,0 +1,150 @@
+package hostleases
+
+import (
+	"errors"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"lockd/api"
+)
+
+// concurrentRequests lets the requests share the syncs of the nodes' disks.
+const concurrentRequests = 32
+
+// Request says which leases to end, and how.
+type Request struct {
+	Host     string
+	LeaseIDs []string  // those that the operator has seen
+	ShownAt  time.Time // Selection.ReadAt of that list
+	Reason   string
+	Now      bool // no lock-delay
+}
+
+// Outcome says what has become of a lease. Its values appear in JSON.
+type Outcome string
+
+// The outcomes.
+const (
+	Ended    Outcome = "ended"
+	Gone     Outcome = "gone"      // it had already expired, or was released
+	Refused  Outcome = "refused"   // it was certainly not ended
+	Unknown  Outcome = "unknown"   // it may have been ended
+	NotTried Outcome = "not_tried" // because the cluster has failed for another lease
+)
+
+// Result is the outcome for one lease.
+type Result struct {
+	LeaseID string
+	Owner   string // "" if the lease was gone before any was ended
+	Outcome Outcome
+	Locks   int   // how many it has lost
+	Err     error // for Refused and Unknown
+}
+
+// Report is the result of End.
+type Report struct {
+	Results []Result // in the order of Request.LeaseIDs
+	Counts  map[Outcome]int
+	Locks   int
+	// LockDelay is about how long the last of the locks stays closed.
+	LockDelay time.Duration
+	// Unshown counts the leases of the host that were not in the request, and were left alone.
+	Unshown int
+}
+
+// Remaining returns the number of requested leases that may still exist.
+func (r *Report) Remaining() int { return len(r.Results) - r.Counts[Ended] - r.Counts[Gone] }
+
+// ErrAlive refuses a Request with Now.
+var ErrAlive = errors.New("a lease of the host was renewed after the list was shown, so the host seems to be alive")
+
+// End ends the requested leases. If it returns an error, it has ended none.
+//
+// It continues after the refusal of a lease. After a failure of the cluster it starts no further request, because each
+// of thousands could take as long to fail.
+func End(cluster Cluster, request *Request) (*Report, error) {
+	// A sign of life is dated from before the query, so that a slow response cannot make it look newer than it is.
+	sinceShown := time.Since(request.ShownAt)
+	current, err := Select(cluster, request.Host)
+	if err != nil {
+		return nil, err
+	}
+	unshown := make(map[string]*api.Lease)
+	for i := range current.Leases {
+		unshown[current.Leases[i].LeaseID] = &current.Leases[i]
+	}
+	report := &Report{Results: make([]Result, len(request.LeaseIDs)), Counts: make(map[Outcome]int)}
+	delays := make([]time.Duration, len(request.LeaseIDs))
+	for i, id := range request.LeaseIDs {
+		l := unshown[id]
+		if l == nil {
+			report.Results[i] = Result{LeaseID: id, Outcome: Gone}
+			continue
+		}
+		delete(unshown, id)
+		report.Results[i] = Result{LeaseID: id, Owner: l.Owner, Outcome: NotTried}
+		// One renewal stops everything: a script on the same host gives no sign of life during a step.
+		wasRenewed := l.HeardMillis != nil && *l.HeardMillis < sinceShown.Milliseconds()-1
+		if request.Now && wasRenewed {
+			return nil, ErrAlive
+		}
+		if delays[i], err = l.SafeLockDelay(); err != nil {
+			return nil, err
+		}
+	}
+	report.Unshown = len(unshown)
+
+	// Without a lock-delay in the request, the lease's group computes it as it ends the lease. The delays that we have
+	// read are only for the report: one is too short if the holder raises its TTL meanwhile.
+	body := &api.ForceReleaseRequest{Reason: request.Reason}
+	if request.Now {
+		body.LockDelay = "0s"
+	}
+	endAll(cluster, body, report.Results)
+	for i, result := range report.Results {
+		report.Counts[result.Outcome]++
+		report.Locks += result.Locks
+		if result.Locks > 0 && !request.Now {
+			report.LockDelay = max(report.LockDelay, delays[i])
+		}
+	}
+	return report, nil
+}
+
+// endAll ends the leases whose results are NotTried, and updates those.
+func endAll(cluster Cluster, body *api.ForceReleaseRequest, results []Result) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	var hasClusterFailed atomic.Bool
+	running := make(chan struct{}, concurrentRequests)
+	for i := range results {
+		result := &results[i]
+		if result.Outcome != NotTried {
+			continue
+		}
+		running <- struct{}{}
+		if hasClusterFailed.Load() {
+			return
+		}
+		requests.Go(func() {
+			defer func() { <-running }()
+			taken, refusal, err := cluster.EndLease(result.LeaseID, body)
+			switch {
+			case err == nil:
+				result.Outcome, result.Locks = Ended, taken.Count()
+			case refusal != nil && refusal.Code == api.LeaseNotFound:
+				result.Outcome = Gone
+			case refusal != nil && refusal.Status < http.StatusInternalServerError:
+				result.Outcome, result.Err = Refused, err
+			case refusal != nil && refusal.Code == api.Unavailable:
+				result.Outcome, result.Err = Refused, err
+				hasClusterFailed.Store(true)
+			default:
+				result.Outcome, result.Err = Unknown, err
+				hasClusterFailed.Store(true)
+			}
+		})
+	}
+}
