@@ -79,18 +79,40 @@ func (m moment) Machine() string { return m.UTC().Format("2006-01-02T15:04:05Z")
 func (m moment) Elapsed() string { return durationInWords(time.Since(m.Time)) }
 
 // lastSign is the last sign of life of a client, for the template "sign".
+//
+// A holder promises only to renew its lease within the TTL. The libraries and lockd run do so after a third of it, but
+// a script that holds with lockd acquire may be silent for nearly all of it, and the cluster cannot tell them apart. So
+// the pages point out a long silence, and presume death only once the promise is broken.
 type lastSign struct {
 	Moment moment
-	// IsSilent: more than half of the TTL has passed. Clients that live renew their leases earlier.
+	// IsSilent: more than half of the TTL has passed.
 	IsSilent bool
+	// IsOverdue: the whole TTL has passed. The lease still exists if it had a longer TTL before, as for a minimum hold.
+	IsOverdue bool
 }
 
-// lastSignOf returns nil if the time since the last sign of life is not known.
+// lastSignOfLease returns nil if the time since the last sign of life is not known.
+func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
+	if l.HeardMillis == nil {
+		return nil, nil
+	}
+	ttl, err := time.ParseDuration(l.TTL)
+	if err != nil {
+		return nil, fmt.Errorf("the TTL of the lease: %w", err)
+	}
+	return newLastSign(*l.HeardMillis, ttl.Milliseconds()), nil
+}
+
+// lastSignOf is lastSignOfLease for a lease that was not read. It assumes the longest TTL that the lease can have.
 func lastSignOf(heardMillis *int64, expiresInMillis int64) *lastSign {
 	if heardMillis == nil {
 		return nil
 	}
-	return &lastSign{millisAgo(*heardMillis), *heardMillis > expiresInMillis}
+	return newLastSign(*heardMillis, *heardMillis+expiresInMillis)
+}
+
+func newLastSign(heardMillis, ttlMillis int64) *lastSign {
+	return &lastSign{Moment: millisAgo(heardMillis), IsSilent: heardMillis > ttlMillis/2, IsOverdue: heardMillis > ttlMillis}
 }
 
 // countdown is a time that is left, for the template "left".

@@ -119,14 +119,20 @@ func (c restCaller) forceLease(id, reason string, atOnce bool) (taken api.Revoca
 	} else if _, delay, err = c.readWholeLease(id); err != nil {
 		return taken, 0, err
 	}
-	body, err := json.Marshal(&request)
+	taken, err = c.sendEndLease(id, &request)
+	return taken, delay, err
+}
+
+// sendEndLease needs an id that is escaped for a path.
+func (c restCaller) sendEndLease(id string, request *api.ForceReleaseRequest) (taken api.Revocation, err error) {
+	body, err := json.Marshal(request)
 	if err != nil {
-		return taken, 0, err
+		return taken, err
 	}
 	body, err = c.send(c.newRequest(http.MethodPost, "/v1/leases/"+id+"/force-release", bytes.NewReader(body)))
 	if err != nil {
-		return taken, 0, err
+		return taken, err
 	}
 	err = json.Unmarshal(body, &taken)
-	return taken, delay, err
+	return taken, err
 }

@@ -2,10 +2,12 @@ package webui
 
 import (
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
 	"lockd/api"
+	"lockd/internal/hostleases"
 )
 
 const (
@@ -23,6 +25,21 @@ func (l *foundLease) FirstLocks() []api.LeaseLock { return l.Locks[:min(len(l.Lo
 
 // OtherLocks returns the number of the remaining locks.
 func (l *foundLease) OtherLocks() int { return len(l.Locks) - len(l.FirstLocks()) }
+
+// Hosts returns the search text if it is the host of a lease that was found, and then the hosts of the other leases.
+func (c *locksContent) Hosts() (hosts []string) {
+	for _, l := range c.Leases {
+		switch host := hostleases.HostOf(l.Owner); {
+		case hostleases.NamesHost(l.Owner, c.Search):
+			if !slices.Contains(hosts, c.Search) {
+				hosts = slices.Insert(hosts, 0, c.Search)
+			}
+		case host != "" && !slices.Contains(hosts, host):
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
 
 // addLeases adds up to limit leases whose owners contain the search text.
 func (c *locksContent) addLeases(rest restCaller, after string, limit int) error {

@@ -142,6 +142,10 @@ func (p *pages) takeLock(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	form, formErr := url.ParseQuery(string(body))
+	if formErr == nil && form.Has("closed_after") {
+		p.openLock(w, r, form)
+		return
+	}
 	token, err := strconv.ParseUint(form.Get("token"), 10, 64)
 	if formErr != nil || err != nil || token == 0 {
 		p.renderLock(w, r, http.StatusBadRequest, &notice{Class: "bad", Text: "Nothing was taken: the request does not say from whom."})

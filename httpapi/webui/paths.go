@@ -32,6 +32,9 @@ func lockPath(l api.LockName) string {
 	return namespace + "/" + url.PathEscape(l.Lock)
 }
 
+// hostPath returns the link to the page that ends the leases of a host.
+func hostPath(host string) string { return "./leases/-?host=" + url.QueryEscape(host) }
+
 // visitedLock is the inverse of lockPath. It also accepts a slash as %2F in the path.
 func visitedLock(r *http.Request) api.LockName {
 	name := api.LockName{Namespace: r.PathValue("namespace"), Lock: r.PathValue("lock")}

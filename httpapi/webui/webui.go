@@ -24,6 +24,7 @@ import (
 
 	"lockd/api"
 	"lockd/internal/access"
+	"lockd/internal/hostleases"
 )
 
 //go:embed assets
@@ -49,6 +50,8 @@ type page struct {
 	IsInsecure bool
 	// Cluster is the id of the cluster, or "" until the node knows it.
 	Cluster string
+	// IsStill keeps the script from refreshing the page.
+	IsStill bool
 }
 
 // pages renders the pages.
@@ -73,6 +76,8 @@ func NewWithWarning(rest http.Handler, isInsecure func() bool) http.Handler {
 	mux.HandleFunc("GET /ui/runbook", p.showRunbook)
 	mux.HandleFunc("GET /ui/locks/{namespace}/{lock}", p.showLock)
 	mux.HandleFunc("POST /ui/locks/{namespace}/{lock}", p.takeLock)
+	mux.HandleFunc("GET /ui/leases/-", p.showHost)
+	mux.HandleFunc("POST /ui/leases/-", p.endHostLeases)
 	mux.HandleFunc("GET /ui/leases/{lease}", p.showLease)
 	mux.HandleFunc("POST /ui/leases/{lease}", p.endLease)
 	for _, name := range []string{"style.css", "script.js", "icon.svg"} {
@@ -103,10 +108,13 @@ func parsePages() map[string]*template.Template {
 		"digits":  groupDigits,
 		"visible": visibleText, "name": ownerName, "lockPath": lockPath, "link": isSafeLink,
 		"ago": millisAgo, "since": elapsedSince, "left": remainingTime, "sign": lastSignOf, "short": shorten, "sentence": asSentence, "group": groupName, "count": countedNoun,
+		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
 	}
 	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(pageFiles, "pages/layout.html", "pages/parts.html"))
 	templates := make(map[string]*template.Template)
-	for _, name := range []string{"now.html", "locks.html", "lock.html", "lease.html", "cluster.html", "problem.html", "runbook.html"} {
+	for _, name := range []string{
+		"now.html", "locks.html", "lock.html", "lease.html", "host.html", "cluster.html", "problem.html", "runbook.html",
+	} {
 		templates[name] = template.Must(template.Must(layout.Clone()).ParseFS(pageFiles, "pages/"+name))
 	}
 	return templates

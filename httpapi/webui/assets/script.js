@@ -91,6 +91,7 @@ function isInUse() {
 const linksTo = address => [...main().querySelectorAll('a')].filter(link => link.getAttribute('href') === address);
 
 async function refresh() {
+  if ('still' in main().dataset) return;
   const isPaused = isInUse();
   main().querySelector('.freshness .with-script')?.replaceChildren(isPaused ? ', not updated while you write or select text' : ', updated every 5 s');
   if (document.hidden || isPaused || isRefreshing || main().hasAttribute('aria-busy') || main().querySelector('#token-form')) return;
