@@ -413,14 +413,16 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 	if first {
 		s.startLeaseTTL(l)
 	}
-	s.answerWithGrant(l, r.attempts, AttemptResult{grantedEntries: granted, isFirstGrant: first, isVote: r.isPrepare()})
+	s.answerWithGrant(l, r.attempts, AttemptResult{
+		grantedEntries: granted, isFirstGrant: first, isVote: r.isPrepare(), queuedAtMillis: r.queuedAtMillis,
+	})
 }
 
 // answerWithGrant answers attempts that waited. The answer has the fields that they have in common. The grant
 // is new to one of them at most: the oldest that is no retry of another attempt.
 func (s *State) answerWithGrant(l *lease, attempts trackedAttempts, answer AttemptResult) {
 	first := slices.IndexFunc(attempts, func(w trackedAttempt) bool { return !s.isKeyReused(l.id, &w) })
-	answer.Lease, answer.lease = l.id, l
+	answer.Lease, answer.lease, answer.isNewGrant = l.id, l, !answer.isRepeated && !answer.isVote
 	for i := range attempts {
 		w, a := &attempts[i], answer
 		a.Attempt, a.SendCount, a.hasIdempotencyKey = w.attemptID, w.sendCount, w.hasIdempotencyKey()
@@ -496,7 +498,7 @@ func (s *State) cancelDependentRequests(ended *lockEntry) {
 	for _, r := range counting {
 		l := s.mustMutableLease(r.lease)
 		if l.endRecord != nil {
-			s.cancelRequest(l, r, l.endRecord.reason, leasepb.Code_LEASE_NOT_FOUND)
+			s.cancelRequestOfEndedLease(l, r, l.endRecord.endCause())
 		} else {
 			s.cancelRequest(l, r, reasonReleased, leasepb.Code_LOCK_HELD)
 		}

@@ -83,7 +83,7 @@ func TestKeyTableKeepsEveryField(t *testing.T) {
 			grantedAtMillis: -13, metadata: []metadataPair{{key: "k", value: "v"}},
 		}},
 		notHeldLocks: []lockName{name}, cancelled: true, lastToken: 14,
-		remoteNamespaces: []string{"far"}, releaseNumber: 15, isRepeated: true, wasReplayed: true, isInSpare: true,
+		remoteNamespaces: []string{"far"}, releaseNumber: 15, isRepeated: true, wasReplayed: true, wasForced: true, isInSpare: true,
 		omitsNotHeld: true, sendCount: 16, waitMillis: 17, retention: retention{serial: 20, endsAt: 21},
 		startNumber: 18, successor: &successor{lease: ID{19}, owner: "bob"},
 	}

@@ -19,7 +19,8 @@ const (
 	keyDone
 	// keyLapsed: a superseding acquire with an Idempotency-Key has ended without a grant, and keeps its start number.
 	keyLapsed
-	// keyWithdrawn: the client has withdrawn an Idempotency-Key. It is never granted again.
+	// keyWithdrawn: the client has withdrawn an Idempotency-Key, or an operator has ended its wait. It is never
+	// granted again.
 	keyWithdrawn
 	// keyVoid: the latest send of a numbered request was refused or cancelled. A later send may begin anew.
 	keyVoid

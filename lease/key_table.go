@@ -227,7 +227,7 @@ func (p packedKey) unpack(c *snapshotCodec) *keyRecord {
 func (k *keyRecord) codePacked(c *snapshotCodec) {
 	hasRareFields := k.lastToken != 0 || k.releaseNumber != 0 || k.sendCount != 0 || k.waitMillis != 0 ||
 		len(k.notHeldLocks) > 0 || len(k.remoteNamespaces) > 0 || k.startNumber != 0
-	c.codeFlags(&k.cancelled, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &hasRareFields)
+	c.codeFlags(&k.cancelled, &k.isRepeated, &k.wasReplayed, &k.isInSpare, &k.omitsNotHeld, &k.wasForced, &hasRareFields)
 	codeNumber(c, &k.replayRule)
 	c.codeBytes(k.bodyHash[:])
 	c.codeBytes(k.lease[:])

@@ -95,7 +95,7 @@ func (s *State) endLease(l *lease, how endCause) (gone bool) {
 // endLease.
 func (s *State) releaseEndedLease(l *lease) (gone bool) {
 	for len(l.pendingTransactions) > 0 && s.remainingReleases() > 0 {
-		s.abortTransaction(l, s.transaction(l.transactionID(l.pendingTransactions[0])), AttemptResult{refusalCode: leasepb.Code_LEASE_NOT_FOUND})
+		s.abortTransactionOfEndedLease(l, s.transaction(l.transactionID(l.pendingTransactions[0])))
 	}
 	// The list of a lease leaves the index in one step, which must not begin after the budget is used up.
 	mustKeepList := l.remoteNamespaces.len() > 0 && s.remainingReleases() == 0 && !s.followsOldRule(oldUnchargedLists)
@@ -161,7 +161,7 @@ func (s *State) endLockEntries(l *lease, namespace string, how endCause) {
 		if !p.isWaiting() {
 			held = append(held, p)
 		} else if r := s.queuedRequest(p.arrivalNumber); r != nil { // nil if cancelled with another of its entries
-			s.cancelRequest(l, r, how.reason, leasepb.Code_LEASE_NOT_FOUND)
+			s.cancelRequestOfEndedLease(l, r, how)
 		}
 	}
 	for _, x := range intents {

@@ -258,7 +258,7 @@ func (s *State) ConfirmLease(id ID, grants []*leasepb.Grant) (result *leasepb.Re
 // ConfirmedResult returns the result for the client of an acquire. r has IsLeaseRemote, and is changed. home is the
 // answer to its ConfirmLeaseQuery. If the lease has ended, a Drop releases what r has granted.
 func ConfirmedResult(r, home *leasepb.Result) *leasepb.Result {
-	if home.Code != leasepb.Code_OK {
+	if home.Code != leasepb.Code_OK && !r.Forced { // the home no longer knows why the lease has ended
 		return home
 	}
 	r.IsLeaseRemote = false

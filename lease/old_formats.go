@@ -152,6 +152,8 @@ const (
 	oldRegainedIsTakenBack oldRule = 6
 	// oldLateFinishKeepsGrant: after late copies of its Prepare and its Finish, a grant cannot be taken back.
 	oldLateFinishKeepsGrant oldRule = 6
+	// oldForcedWaitsBeginAnew: a wait whose lease is ended by force ends like any other, and its retry queues again.
+	oldForcedWaitsBeginAnew oldRule = 6
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

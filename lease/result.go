@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"lockd/lease/leasepb"
 )
@@ -97,7 +98,10 @@ type AttemptResult struct {
 	isFirstGrant      bool // the lease had no grant before
 	isVote            bool
 	isRepeated        bool       // the grant is new to another attempt, or to none
+	isNewGrant        bool       // the grant is new to the request, though perhaps to none of its current attempts
+	queuedAtMillis    int64      // of a grant from a queue
 	cancelReason      string     // as in the event, if the wait was cancelled
+	isForced          bool       // an operator has ended the lease
 	successor         *successor // if the wait was superseded
 	newKey            *leasepb.RememberedKeyRef
 	lease             *lease // for a grant
@@ -144,6 +148,9 @@ func (a *AttemptResult) grantOrRefusal() *leasepb.Result {
 		}
 		return r
 	case leasepb.Code_LEASE_NOT_FOUND:
+		if a.isForced {
+			return refuseForced(a.cancelReason)
+		}
 		return refuseLeaseNotFound()
 	case leasepb.Code_SUPERSEDED:
 		return refuseSuperseded(a.successor)
@@ -153,6 +160,19 @@ func (a *AttemptResult) grantOrRefusal() *leasepb.Result {
 
 // IsVote reports whether the result is the vote of a Prepare, whose locks are only reserved.
 func (a *AttemptResult) IsVote() bool { return a.isVote }
+
+// NewGrantWait reports whether the result is a new grant, and returns for how long its request was in the queue by
+// the clocks of the proposers. That is 0 for a transaction.
+func (a *AttemptResult) NewGrantWait() (queued time.Duration, isNew bool) {
+	if a.queuedAtMillis == 0 {
+		return 0, a.isNewGrant
+	}
+	grantedAt := a.queuedAtMillis
+	for _, p := range a.grantedEntries {
+		grantedAt = max(grantedAt, p.grantedAtMillis)
+	}
+	return milliseconds(grantedAt - a.queuedAtMillis), a.isNewGrant
+}
 
 // IsFirstGrant reports whether the result is the first grant of its lease.
 func (a *AttemptResult) IsFirstGrant() bool { return a.isFirstGrant }
@@ -252,6 +272,9 @@ func ResultError(r *leasepb.Result) error {
 		return &SupersededError{Lease: IDFromBytes(r.SupersededBy.GetLease()), Owner: r.SupersededBy.GetOwner()}
 	case leasepb.Code_WRONG_GROUP, leasepb.Code_RESERVED:
 		return err // its text has the detail
+	}
+	if r.Forced {
+		err = errForcedEnd
 	}
 	if r.Detail == "" {
 		return err

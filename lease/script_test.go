@@ -366,6 +366,9 @@ func (s *script) result(r *leasepb.Result) string {
 	if r.Replayed {
 		text += " replayed"
 	}
+	if r.Forced {
+		text += " forced"
+	}
 	if r.Repeated {
 		text += " repeated"
 	}

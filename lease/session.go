@@ -71,6 +71,9 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	case applyUnlessSuperseded:
 		return s.retrySuperseding(op, &first, k)
 	case refuseAsWithdrawn:
+		if k.wasForced {
+			return refuseForced("")
+		}
 		return refuseWithdrawn()
 	}
 	s.noteLongerWait(k, first.waitMillis)

@@ -416,8 +416,8 @@ func (k *keyRecord) code(c *snapshotCodec) {
 	c.codeFlags(&f.pending, &k.cancelled, &f.unfinished, &isNumbered, &f.undone, &k.isRepeated, &hasLastToken, &isStep)
 	if !c.followsOldRule(oldKeyFields) {
 		hasCheckpoint, supersedes := k.remainingMillis > 0, k.startNumber != 0
-		hasRetention := k.retention != retention{} // from format 7 on
-		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes, &hasRetention)
+		hasRetention := k.retention != retention{} // from format 7 on, like wasForced
+		c.codeFlags(&k.wasReplayed, &hasCheckpoint, &k.isInSpare, &k.omitsNotHeld, &supersedes, &hasRetention, &k.wasForced)
 		if hasRetention {
 			k.retention.code(c)
 		}

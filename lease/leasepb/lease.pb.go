@@ -5801,9 +5801,13 @@ type Result struct {
 	HasLostLock bool `protobuf:"varint,37,opt,name=has_lost_lock,json=hasLostLock,proto3" json:"has_lost_lock,omitempty"`
 	// Set by the leader with is_lease_remote: for how many microseconds, at least, none of the locks had
 	// changed before this entry. 0 for an acquire that has waited.
-	UnchangedUs   int64           `protobuf:"varint,38,opt,name=unchanged_us,json=unchangedUs,proto3" json:"unchanged_us,omitempty"`
-	Outcomes      []*BatchOutcome `protobuf:"bytes,39,rep,name=outcomes,proto3" json:"outcomes,omitempty"`                             // Batch: one for each operation of the entry
-	SupersededBy  *Successor      `protobuf:"bytes,70,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"` // SUPERSEDED
+	UnchangedUs  int64           `protobuf:"varint,38,opt,name=unchanged_us,json=unchangedUs,proto3" json:"unchanged_us,omitempty"`
+	Outcomes     []*BatchOutcome `protobuf:"bytes,39,rep,name=outcomes,proto3" json:"outcomes,omitempty"`                             // Batch: one for each operation of the entry
+	SupersededBy *Successor      `protobuf:"bytes,70,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"` // SUPERSEDED
+	// Set by the leader in one result of a new grant that has waited: the time for which its request was queued, over
+	// all its attempts. Only for metrics.
+	QueuedMs      *int64 `protobuf:"varint,81,opt,name=queued_ms,json=queuedMs,proto3,oneof" json:"queued_ms,omitempty"`
+	Forced        bool   `protobuf:"varint,80,opt,name=forced,proto3" json:"forced,omitempty"` // LEASE_NOT_FOUND: an operator has ended the lease while the acquire waited; since format 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6130,6 +6134,20 @@ func (x *Result) GetSupersededBy() *Successor {
 		return x.SupersededBy
 	}
 	return nil
+}
+
+func (x *Result) GetQueuedMs() int64 {
+	if x != nil && x.QueuedMs != nil {
+		return *x.QueuedMs
+	}
+	return 0
+}
+
+func (x *Result) GetForced() bool {
+	if x != nil {
+		return x.Forced
+	}
+	return false
 }
 
 // Grant describes a holder that was added or removed.
@@ -7401,7 +7419,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04Thaw\x12(\n" +
 	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"3\n" +
 	"\aDiscard\x12(\n" +
-	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\xbf\r\n" +
+	"\x04move\x18\x01 \x01(\v2\x14.lockd.lease.v1.MoveR\x04move\"\x87\x0e\n" +
 	"\x06Result\x12(\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x14.lockd.lease.v1.CodeR\x04code\x12\x16\n" +
 	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
@@ -7450,7 +7468,11 @@ const file_lease_proto_rawDesc = "" +
 	"\rhas_lost_lock\x18% \x01(\bR\vhasLostLock\x12!\n" +
 	"\funchanged_us\x18& \x01(\x03R\vunchangedUs\x128\n" +
 	"\boutcomes\x18' \x03(\v2\x1c.lockd.lease.v1.BatchOutcomeR\boutcomes\x12>\n" +
-	"\rsuperseded_by\x18F \x01(\v2\x19.lockd.lease.v1.SuccessorR\fsupersededBy\"\x91\x02\n" +
+	"\rsuperseded_by\x18F \x01(\v2\x19.lockd.lease.v1.SuccessorR\fsupersededBy\x12 \n" +
+	"\tqueued_ms\x18Q \x01(\x03H\x00R\bqueuedMs\x88\x01\x01\x12\x16\n" +
+	"\x06forced\x18P \x01(\bR\x06forcedB\f\n" +
+	"\n" +
+	"_queued_ms\"\x91\x02\n" +
 	"\x05Grant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -7908,6 +7930,7 @@ func file_lease_proto_init() {
 	}
 	file_lease_proto_msgTypes[43].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[47].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[68].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[70].OneofWrappers = []any{}
 	file_lease_proto_msgTypes[73].OneofWrappers = []any{}
 	type x struct{}
