@@ -92,6 +92,10 @@ type Problem struct {
 	// Cancelled is set if the wait ended early, because its lease released one of the locks.
 	Cancelled bool `json:"cancelled,omitzero"`
 
+	// Forced belongs to LeaseNotFound. It is set if an operator has ended the lease while the acquire waited. Do not
+	// queue again.
+	Forced bool `json:"forced,omitzero"`
+
 	// SupersededBy belongs to Superseded.
 	SupersededBy *Successor `json:"superseded_by,omitzero"`
 }

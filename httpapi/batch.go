@@ -31,6 +31,7 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 	if err := req.checkAndFillDefaults(); err != nil {
 		return err
 	}
+	x.uncounted = req.Operations.acquireCount()
 	batch, err := x.newBatch(r, req)
 	if err != nil {
 		return err

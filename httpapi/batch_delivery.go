@@ -21,6 +21,7 @@ func (s *Server) deliverBatch(x *requestContext, r *http.Request, ops batchOpera
 	if err != nil {
 		s.withholdGrants(x, r, ops, isRepeatable, err)
 	}
+	x.countAcquires(ops)
 	x.writeBatchResults(ops, secrets)
 	if isRepeatable {
 		return x.replyBuffered(http.StatusOK)

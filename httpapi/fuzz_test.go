@@ -134,7 +134,8 @@ func FuzzLockName(f *testing.F) {
 			return "", err // net/http refuses such a path
 		}
 		x := new(requestContext)
-		if server.matchRoute(x, &http.Request{Method: "GET", URL: u}); x.matchedRoute.path != lockPathPattern {
+		x.matchedRoute, x.pathVars = server.findRoute(&http.Request{Method: "GET", URL: u})
+		if x.matchedRoute.path != lockPathPattern {
 			return "", errNoRoute
 		}
 		rt := *x.matchedRoute

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"lockd/httpapi/guard"
+	"lockd/internal/results"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -70,6 +71,9 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 			s.releaseUndeliveredGrant(x, r, g, false) // the client is waiting for the error
 		}
 		return nil, lost
+	}
+	if !results.IsNewGrant(granted) {
+		x.uncounted = 0
 	}
 	return g, nil
 }

@@ -334,6 +334,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 	case len(req.Leases) > api.MaxKeepaliveLeases:
 		return invalidFieldf("leases", "must be at most %d", api.MaxKeepaliveLeases)
 	}
+	x.uncounted = len(req.Leases)
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return err
@@ -358,10 +359,12 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 		case refusals[i] != nil:
 			a.writeString("lease_id", leaseIDPart(string(*secret)))
 			a.writeString("code", ProblemCode(refusals[i]))
+			x.countFailedRenewal(refusals[i])
 		case renewals[0].Err != nil:
 			x.closeIfCutOff(renewals[0].Err)
 			a.writeString("lease_id", renewals[0].Lease.String())
 			a.writeString("code", ProblemCode(renewals[0].Err))
+			x.countFailedRenewal(renewals[0].Err)
 			renewals = renewals[1:]
 		default:
 			x.filterLostLocks(&renewals[0])

@@ -12,6 +12,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi/guard"
 	"lockd/internal/founding"
+	"lockd/internal/results"
 	"lockd/internal/source"
 	"lockd/lease"
 )
@@ -171,6 +172,8 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 		}
 	case errors.As(err, &superseded):
 		a.writeSuccessor(superseded)
+	case matchesType[results.ForcedEndError](err):
+		a.writeBool("forced", true)
 	case errors.As(err, &bad):
 		a.writeString("field", bad.Field)
 	case errors.As(err, &forbidden):

@@ -29,6 +29,7 @@ type route struct {
 	knownParams    []string    // allowed query parameters
 	checksOwnQuery bool        // the handler checks the query parameters
 	action         string      // its name in the audit log, if it needs one of auditedVerbs
+	countedAs      countedAs
 	handler        handler
 
 	variables []string // names of the path's variables, in order; at most maxPathVars
@@ -50,9 +51,10 @@ const (
 func (s *Server) allRoutes() []*route {
 	dryRun, cancel := []string{"dry_run"}, []string{cancelParam}
 	routes := []*route{
-		{method: http.MethodPost, path: batchPath, needs: needsName, handler: withBody(maxBatchBodyBytes, s.executeBatch)},
+		{method: http.MethodPost, path: batchPath, needs: needsName, countedAs: asAcquire,
+			handler: withBody(maxBatchBodyBytes, s.executeBatch)},
 		{method: http.MethodPost, path: lockPathPattern + "/acquire", needs: access.Lock, knownParams: cancel,
-			handler: withBody(maxBodyBytes, s.acquireLock)},
+			countedAs: asAcquire, handler: withBody(maxBodyBytes, s.acquireLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/release", needs: needsName, handler: withBody(maxBodyBytes, s.releaseLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken},
 		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken, knownParams: []string{"token", "holders_after"}},
@@ -62,8 +64,10 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: "/v1/waits", needs: access.Read, handler: s.getWaits, knownParams: []string{"limit"}},
 		{method: http.MethodGet, path: "/v1/namespaces", needs: access.Read, handler: s.getNamespaces, knownParams: []string{"limit", "after"}},
 
-		{method: http.MethodPost, path: "/v1/leases/keepalive", needs: needsName, handler: withBody(maxLongBodyBytes, s.renewLeases)},
-		{method: http.MethodPost, path: "/v1/leases/{lease}/keepalive", needs: needsName, handler: withBody(maxBodyBytes, s.renewLease)},
+		{method: http.MethodPost, path: "/v1/leases/keepalive", needs: needsName, countedAs: asRenewal,
+			handler: withBody(maxLongBodyBytes, s.renewLeases)},
+		{method: http.MethodPost, path: "/v1/leases/{lease}/keepalive", needs: needsName, countedAs: asRenewal,
+			handler: withBody(maxBodyBytes, s.renewLease)},
 		{method: http.MethodPost, path: "/v1/leases", needs: access.Lock, handler: withBody(maxBodyBytes, s.createLease)},
 		{method: http.MethodGet, path: "/v1/leases", needs: access.Read, handler: s.getLeases, knownParams: []string{"namespace", "owner", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/leases/{lease}", needs: access.Read, handler: s.getLease},
@@ -71,7 +75,7 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodPost, path: "/v1/leases/{lease}/force-release", needs: access.Force, action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLease)},
 
 		{method: http.MethodPost, path: "/v1/multilock/acquire", needs: access.Lock, knownParams: cancel,
-			handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
+			countedAs: asAcquire, handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
 		{method: http.MethodPost, path: "/v1/multilock/release", needs: needsName, handler: withBody(maxLongBodyBytes, s.releaseMultilock)},
 
 		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/events", needs: access.Read, handler: s.getEvents, knownParams: []string{"prefix", "until"}},
@@ -170,19 +174,21 @@ func (s *Server) prepareRoutes() {
 	s.unmatchedRoute = &route{path: "unmatched", needs: needsNothing, checksOwnQuery: true, handler: s.refusePath, observer: s.routeObserver("any", "unmatched")}
 }
 
-// matchRoute sets the route of a request, which is a pseudo-route for all requests without one.
-func (s *Server) matchRoute(x *requestContext, r *http.Request) {
-	if x.matchedRoute, x.pathVars = s.matchLockAction(r); x.matchedRoute != nil {
-		return
+// findRoute returns the route of a request, which is a pseudo-route for all requests without one.
+func (s *Server) findRoute(r *http.Request) (*route, pathVars) {
+	if rt, vars := s.matchLockAction(r); rt != nil {
+		return rt, vars
 	}
-	x.matchedRoute, x.pathVars = s.unmatchedRoute, pathVars{}
+	var vars pathVars
 	var match mux.RouteMatch
-	if s.router.Match(r, &match) {
-		x.matchedRoute = s.routes[match.Route]
-		for i, name := range x.matchedRoute.variables {
-			x.pathVars[i], _ = url.PathUnescape(match.Vars[name]) // URL.EscapedPath returns no wrong escapes
-		}
+	if !s.router.Match(r, &match) {
+		return s.unmatchedRoute, vars
 	}
+	rt := s.routes[match.Route]
+	for i, name := range rt.variables {
+		vars[i], _ = url.PathUnescape(match.Vars[name]) // URL.EscapedPath returns no wrong escapes
+	}
+	return rt, vars
 }
 
 // matchLockAction finds the route of a POST to one lock as the router would, or returns nil. These are

@@ -37,6 +37,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/links"
+	"lockd/internal/results"
 )
 
 // Config has the settings of a Server. All fields are optional.
@@ -60,6 +61,8 @@ type Config struct {
 	// CountBatchFailure, if set, is called for each result of a batch that has a code. op is "acquire", "release",
 	// "locate", or "" for an operation that is too malformed to tell.
 	CountBatchFailure func(op, code string)
+	// CountResults, if set, is called with the result of each acquire and renewal.
+	CountResults results.Counter
 	// MetricsPage answers GET /metrics. If it is nil, that route does not exist.
 	MetricsPage http.Handler
 	// WebPages returns the handler of the pages under /ui/, which call the REST API through rest.
@@ -152,9 +155,10 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
 		err = s.checkCluster(r)
 	}
 	if err == nil {
-		s.matchRoute(x, r)
+		x.matchedRoute, x.pathVars = s.findRoute(r)
 		err = x.matchedRoute.checkAndHandle(x, r.WithContext(context.WithoutCancel(x.clientContext)))
 	}
+	x.countRequest(r, err)
 	if err != nil {
 		x.replyError(err)
 	}

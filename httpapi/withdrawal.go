@@ -24,6 +24,7 @@ func isWithdrawal(r *http.Request) bool {
 func (s *Server) withdrawAcquire(
 	x *requestContext, r *http.Request, options *acquireOptions, locks []*leasepb.LockRequest,
 ) error {
+	x.uncounted = 0
 	query := queryOf(r)
 	if query.isTrue(cancelParam); query.err != nil {
 		return query.err

@@ -34,6 +34,8 @@ type Metrics struct {
 	requestCounters   *prometheus.CounterVec
 	requestDurations  *prometheus.HistogramVec
 	keepaliveCounters [keepaliveOutcomes]prometheus.Counter
+	acquireResults    resultCounters
+	renewalResults    resultCounters
 	batchSizes        prometheus.Observer
 	batchFailures     *prometheus.CounterVec
 	withdrawals       prometheus.Counter
@@ -95,6 +97,7 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 		m.quotaRefusals.WithLabelValues(name) // so that it is 0 from the start
 	}
 	m.addLockMetrics(namespaces)
+	m.addResultMetrics()
 	return m
 }
 

@@ -95,6 +95,7 @@ func newClientServers(
 			return m.Route(method, route).ObserveRequest
 		},
 		CountBatchFailure: m.CountBatchFailure,
+		CountResults:      m.CountResults,
 		MetricsPage:       promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
 		WebPages:          func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
 		Config: guard.Config{
@@ -116,7 +117,7 @@ func newClientServers(
 			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
 			Links: node.Links(),
-		}, service)
+		}, countedConsulService{service, m.CountResults})
 		server := rest.NewConsulServer(limitConsulWaits(consul, maxWaits(l[1].maxConns)))
 		server.Handler = meterConsul(server.Handler, m)
 		server.RegisterOnShutdown(consul.Drain)

@@ -14,6 +14,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi"
 	"lockd/httpapi/guard"
+	"lockd/internal/results"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/metrics"
@@ -41,12 +42,20 @@ func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command
 		m.metrics.CountWithdrawal()
 	}
 	if len(locks) > 0 && !isWithdrawal {
-		m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, err), time.Duration(result.GetWaitedMs())*time.Millisecond)
+		m.metrics.ObserveAcquire(namespace, acquireOutcome(ctx, err), wholeWait(result))
 	}
 	if errors.Is(err, lease.ErrQuotaExceeded) {
 		m.metrics.CountQuotaRefusal(string(guard.QuotaOf(err)))
 	}
 	return result, err
+}
+
+// wholeWait returns for how long a granted request was queued. It is 0 for all but one of the results of a grant.
+func wholeWait(r *leasepb.Result) time.Duration {
+	if !results.IsNewGrant(r) {
+		return 0
+	}
+	return time.Duration(max(r.GetQueuedMs(), r.WaitedMs)) * time.Millisecond // an older leader sets only WaitedMs
 }
 
 func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {
@@ -68,11 +77,11 @@ func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {
 
 // Keepalive implements httpapi.Service.
 func (m meteredService) Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
-	results := m.Service.Keepalive(ctx, ids)
-	for i := range results {
-		m.metrics.CountKeepalive(keepaliveOutcome(results[i].Err))
+	renewals := m.Service.Keepalive(ctx, ids)
+	for i := range renewals {
+		m.metrics.CountKeepalive(keepaliveOutcome(renewals[i].Err))
 	}
-	return results
+	return renewals
 }
 
 func keepaliveOutcome(err error) metrics.KeepaliveOutcome {

@@ -116,6 +116,7 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.O
 		grants = append(grants, answeredGrant{keyIndex: key.Index})
 		keyed = append(keyed, keyedResponse{result: o.Result})
 	}
+	marker := q.leader.newGrantMarker(proposed, o)
 	for i := range o.AttemptResults {
 		a := &o.AttemptResults[i]
 		w, r, detached := q.queuedRequests[a.Attempt], a.Result(), q.grace.remove(a.Attempt)
@@ -135,6 +136,9 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.O
 			// one-shot lease that was already running did not wait for this grant.
 			if a.IsFirstGrant() || !r.OneShot {
 				r.WaitedMs = max(0, proposed-w.waitingSince).Milliseconds()
+			}
+			if detached == nil {
+				marker.mark(a, r)
 			}
 			if w.intentResolver != nil {
 				q.leader.participant.noteReserved(now, w.intentResolver)

@@ -1,0 +1,128 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"lockd/api"
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// countsOf serves one request, and returns what it has counted, such as "acquire held 1".
+func countsOf(svc *fakeService, path, body string, headers ...string) string {
+	var counts []string
+	server := New(Config{CountResults: func(isRenewal bool, result string, n int) {
+		if n > 0 {
+			counts = append(counts, fmt.Sprint(map[bool]string{false: "acquire", true: "renewal"}[isRenewal], " ", result, " ", n))
+		}
+	}}, svc)
+	r := localRequest("POST", path, body)
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	server.Handler().ServeHTTP(httptest.NewRecorder(), r)
+	return strings.Join(counts, ", ")
+}
+
+const countedAcquirePath = "/v1/namespaces/jobs/locks/nightly/acquire"
+
+func TestRefusedAcquiresAreCounted(t *testing.T) {
+	refusal := func(code leasepb.Code, detail string) error {
+		return lease.ResultError(&leasepb.Result{Code: code, Detail: detail})
+	}
+	for err, want := range map[error]string{
+		&lease.LockHeldError{}:                "held",
+		&lease.LockHeldError{Cancelled: true}: "cancelled",
+		&lease.SupersededError{}:              "cancelled",
+		lease.ErrWithdrawn:                    "cancelled",
+		context.Canceled:                      "cancelled",
+		lease.ResultError(&leasepb.Result{Code: leasepb.Code_LEASE_NOT_FOUND, Forced: true}): "cancelled",
+
+		lease.ErrLeaseNotFound: "rejected",
+		lease.ErrModeConflict:  "rejected",
+
+		lease.ErrTooManyLeases: "throttled",
+		refusal(leasepb.Code_QUOTA_EXCEEDED, "the lease holds or waits for 10000 locks"): "throttled",
+		refusal(leasepb.Code_QUOTA_EXCEEDED, "too many idempotency keys are remembered"): "full",
+		refusal(leasepb.Code_GROUP_FULL, "end the leases that are not needed"):           "full",
+		errWaitRoomFull: "full",
+
+		&api.UnavailableError{Reason: "overloaded"}: "overloaded",
+		&api.UnavailableError{Reason: "no leader"}:  "unavailable",
+		api.ErrOutcomeUnknown:                       "unknown",
+		errors.New("a bug"):                         "unknown",
+	} {
+		svc := &fakeService{do: func(context.Context, *leasepb.Command) (*leasepb.Result, error) { return nil, err }}
+		for path, body := range map[string]string{
+			countedAcquirePath:      `{}`,
+			"/v1/multilock/acquire": `{"locks":[{"namespace":"a","lock":"x"},{"namespace":"b","lock":"x"}]}`,
+		} {
+			if got := countsOf(svc, path, body); got != "acquire "+want+" 1" {
+				t.Errorf("%s, %v: counted %q, want %s", path, err, got, want)
+			}
+		}
+	}
+}
+
+func TestEveryLayerCountsItsRefusals(t *testing.T) {
+	for path, kind := range map[string]string{
+		countedAcquirePath: "acquire", "/v1/multilock/acquire": "acquire", batchPath: "acquire",
+		"/v1/leases/keepalive": "renewal", "/v1/leases/" + fakeLeaseSecret + "/keepalive": "renewal",
+	} {
+		for _, c := range []struct{ got, want string }{
+			{countsOf(new(fakeService), path, `{`), "rejected"},
+			{countsOf(new(fakeService), path, `{}`, "Origin", "https://example.com"), "denied"},
+			{countsOf(new(fakeService), path, `{}`, clusterHeader, "0123456789abcdef"), "denied|unavailable"},
+			{countsOf(&fakeService{policy: adminPolicy()}, path, `{}`, "Authorization", "Bearer wrong"), "denied"},
+			{countsOf(&fakeService{policyErr: &api.UnavailableError{}}, path, `{}`), "unavailable"},
+		} {
+			result := strings.TrimSuffix(strings.TrimPrefix(c.got, kind+" "), " 1")
+			if result == "" || !strings.Contains(c.want, result) {
+				t.Errorf("%s: counted %q, want %s", path, c.got, c.want)
+			}
+		}
+	}
+}
+
+func TestEachGrantIsCountedOnce(t *testing.T) {
+	granting := func(change func(*leasepb.Result)) *fakeService {
+		return &fakeService{do: func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
+			r := fakeResult(cmd)
+			change(r)
+			return r, nil
+		}}
+	}
+	retry := granting(func(r *leasepb.Result) { r.Repeated = true })
+	longWait := granting(func(r *leasepb.Result) { r.Repeated, r.QueuedMs = true, new(int64(575_000)) })
+	withdrawn := &fakeService{do: func(context.Context, *leasepb.Command) (*leasepb.Result, error) {
+		return nil, lease.ErrWithdrawn
+	}}
+	grant := &leasepb.BatchOutcome{Lease: fakeID[:], Token: 1}
+	batch := answerBatchWith(
+		lease.BatchResult{Outcome: grant}, lease.BatchResult{Outcome: grant},
+		lease.BatchResult{Outcome: &leasepb.BatchOutcome{Lease: fakeID[:], Token: 1, Repeated: true}},
+		lease.BatchResult{Err: lease.ErrGroupFull}, lease.BatchResult{Err: lease.ErrNotBatchable},
+	)
+	failedBatch := &fakeService{batch: func(*leasepb.Batch) ([]lease.BatchResult, error) { return nil, api.ErrOutcomeUnknown }}
+	five := batchBody("", acquireOpIn("a"), acquireOpIn("b"), acquireOpIn("c"), acquireOpIn("d"), acquireOpIn("e"))
+	leases := fmt.Sprintf(`{"leases":[%q,"unknown",%[1]q]}`, fakeLeaseSecret)
+	for name, c := range map[string]struct{ got, want string }{
+		"a grant":        {countsOf(new(fakeService), countedAcquirePath, `{}`), "acquire granted 1"},
+		"a retry":        {countsOf(retry, countedAcquirePath, `{}`), ""},
+		"a long wait":    {countsOf(longWait, countedAcquirePath, `{}`), "acquire granted 1"},
+		"a withdrawal":   {countsOf(withdrawn, countedAcquirePath+"?cancel=true", `{}`, idempotencyHeader, "k"), ""},
+		"a batch":        {countsOf(batch, batchPath, five), "acquire full 1, acquire granted 2"},
+		"a failed batch": {countsOf(failedBatch, batchPath, five), "acquire unknown 5"},
+		"a release":      {countsOf(failedBatch, batchPath, batchBody("", releaseOpWith(fakeLeaseSecret))), ""},
+		"renewals":       {countsOf(new(fakeService), "/v1/leases/keepalive", leases), "renewal not_found 1, renewal renewed 2"},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: counted %q, want %q", name, c.got, c.want)
+		}
+	}
+}
