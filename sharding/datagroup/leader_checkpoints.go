@@ -213,6 +213,7 @@ func (c *leaderCheckpoints) distrustMovedTimers(changes []lease.TimerChange, isT
 	for i := range changes {
 		if tm := c.leader.timers.leaseTimers.timersByID[changes[i].ID.Lease]; changes[i].ID.Kind == lease.TimerLease && tm != nil {
 			tm.lastKeepaliveAt = 0
+			c.leader.timers.lastMovedAt = c.leader.now
 			tm.hasCheckpoint = tm.hasCheckpoint || hasOlderEntries
 			if isThaw && hasOlderEntries {
 				tm.isDistrusted = true

@@ -39,6 +39,8 @@ type leaderTimers struct {
 	keyQueue keyTimerQueue
 	// promiseTimers fire when the promise of a lease is due for a checkpoint (leader_promises.go).
 	promiseTimers timerHeap[lease.ID]
+	// lastMovedAt is when a move last started the timer of a lease here. Only reads use it.
+	lastMovedAt time.Duration
 }
 
 // idempotencyKey identifies a stored idempotency key, as a ForgetKeys command does.

@@ -161,7 +161,10 @@ func (l *shardLeader) leaseTimes(now time.Duration, raw []byte) (expiresInMillis
 	if tm == nil {
 		return unknownExpiry, nil
 	}
-	heardAt := cmp.Or(tm.lastKeepaliveAt, tm.expiresAt-tm.fullDuration)
+	// Under the promise of a longer, earlier TTL, more than the TTL is left. That alone would date the last sign of
+	// life in the future, and a dead client would look alive until the promise ends.
+	inheritedAt := max(l.inherited.electedAt, l.timers.lastMovedAt)
+	heardAt := cmp.Or(tm.lastKeepaliveAt, min(tm.expiresAt-tm.fullDuration, inheritedAt))
 	return l.timers.leaseTimers.remainingTime(now, tm).Milliseconds(), new(max(0, now-heardAt).Milliseconds())
 }
 

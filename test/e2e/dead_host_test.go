@@ -51,7 +51,8 @@ func TestEndTheLeasesOfAllClientsOnAHost(t *testing.T) {
 	lockd(t, "acquire", "--addr", n.URL, "--ttl", "10m", "jobs/acquire")
 	job := startJob(t, c, "jobs/run", "held").wantLine("held")
 	const python = `import lockd, os; lockd.Client(ttl=600).lock("jobs/python").__enter__(); os._exit(0)`
-	const javaScript = `new (require("../../client/js").Client)({ttlMs: 600000}).request("jobs/js", () => process.exit(0))`
+	const javaScript = `new (require("../../client/js").Client)({ttlMs: 600000})
+		.request("jobs/js", () => process.exit(0))`
 	for _, line := range [][]string{{"python3", "-B", "-c", python}, {"node", "-e", javaScript}} {
 		cmd := exec.CommandContext(t.Context(), line[0], line[1:]...)
 		cmd.Env = append(os.Environ(), "LOCKD_ADDR="+n.URL, "PYTHONPATH=../../client/python")
@@ -94,6 +95,21 @@ func TestWebPagesShowDeadHoldersWithAHold(t *testing.T) {
 	}
 }
 
+// A new leader has never heard from the holder. What is left of the hold must not pass for a recent renewal.
+func TestWebPagesShowADeadHolderAfterAnElection(t *testing.T) {
+	t.Parallel()
+	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
+	grant := proc.PostJSON(n.URL, acquirePath("jobs", "nightly"), m{"ttl": "1h"}).RequireStatus(t, 200)
+	lease := grant.StringField("lease")
+	proc.PostJSON(n.URL, "/v1/leases/"+lease+"/keepalive", m{"ttl": "1s"}).RequireStatus(t, 200)
+	n.Kill()
+	n.Start()
+	n.AwaitReady(proc.Patience)
+	proc.Eventually(t, proc.Patience, "the holder is shown as dead", func() bool {
+		return strings.Contains(readPage(t, n.URL+webLockPage), "probably dead")
+	})
+}
+
 func TestWebPagesEndTheLeasesOfAHost(t *testing.T) {
 	t.Parallel()
 	n := proc.StartCluster(t, proc.Options{NodeCount: 1}).Nodes[0]
@@ -128,7 +144,8 @@ func TestWebPagesOpenAClosedLockOnce(t *testing.T) {
 	holdAndAwait(t, n, "")
 	awaitQueue(t, n, "nightly", 1)
 	proc.PostJSON(n.URL, lock+"/force-release", m{"reason": "hangs", "lock_delay": "1h"}).RequireStatus(t, 200)
-	form := url.Values{"closed_after": {fmt.Sprint(proc.GetJSON(n.URL, lock).NumberField("last_token"))}, "reason": {"off"}}
+	lastToken := proc.GetJSON(n.URL, lock).NumberField("last_token")
+	form := url.Values{"closed_after": {fmt.Sprint(lastToken)}, "reason": {"off"}}
 	parallel(16, 16, func(int) {
 		response, err := http.PostForm(n.URL+webLockPage, form)
 		if err != nil {
@@ -151,14 +168,16 @@ func TestEndTheLeasesOfAHostWithinOnesRules(t *testing.T) {
 	n := s.Nodes[0]
 	for _, namespace := range []string{"mine", "readable", "hidden"} {
 		body := m{"ttl": "10m", "owner": "ci@host-3"}
-		s.askAsAdmin(n, lockclient.Request{Method: "POST", Path: acquirePath(namespace, "x"), Body: body}).RequireStatus(t, 200)
+		acquire := lockclient.Request{Method: "POST", Path: acquirePath(namespace, "x"), Body: body}
+		s.askAsAdmin(n, acquire).RequireStatus(t, 200)
 	}
 	token, _ := s.newToken("ops", "read:mine", "force:mine", "read:readable")
 	args := []string{"leases", "end", "--addr", n.URL, "--host", "host-3", "--reason", "dead", "--yes"}
 	cmd := exec.CommandContext(t.Context(), proc.BuildBinary(t), args...)
 	cmd.Env = append(os.Environ(), "LOCKD_TOKEN="+token)
 	output, err := cmd.CombinedOutput()
-	for text, want := range map[string]bool{"ended 1 lease": true, "refused": true, "1 of 2 leases": true, "hidden": false} {
+	isShown := map[string]bool{"ended 1 lease": true, "refused": true, "1 of 2 leases": true, "hidden": false}
+	for text, want := range isShown {
 		if cmd.ProcessState.ExitCode() != 1 || strings.Contains(string(output), text) != want {
 			t.Errorf("%v, and wrong about %q:\n%s", err, text, output)
 		}
