@@ -75,12 +75,14 @@ func TestEndTheLeasesOfAHost(t *testing.T) {
 
 	for flags, text := range map[string]string{
 		"--reason=x": "--host NAME", "--host=host-3": "--reason", "--host= --reason=x --yes": "a letter or a digit",
-		"--host=host-3 --reason=x " + walkLease: "exclude each other", "--dry-run --reason=x " + walkLease: "needs --host",
+		"--host=host-3 --reason=x " + walkLease: "exclude each other",
+		"--dry-run --reason=x " + walkLease:     "needs --host",
 	} {
 		status, _, stderr := lockd(t, strings.Fields("leases end "+flags)...)
 		requireResult(status, stderr, cli.ExitUsage, text)
 	}
-	requireTexts(t, mustRun(t, "leases", "end", "--host=host", "--reason=x", "--yes"), "has no leases", "3 leases of similar")
+	requireTexts(t, mustRun(t, "leases", "end", "--host=host", "--reason=x", "--yes"),
+		"has no leases", "3 leases of similar")
 	requireTexts(t, mustRun(t, "leases", "end", "--host=host-3", "--dry-run"), "a/x", "b/x", `such as "ci@host-38"`)
 
 	script := exec.CommandContext(t.Context(), os.Args[0], "leases", "end", "--host=host-3", "--reason=x")
@@ -107,11 +109,17 @@ func TestEndTheLeasesOfAHost(t *testing.T) {
 	requireState("b/x", false, true)
 	requireState("later/x", true, false)
 
-	status, stdout, stderr := lockd(t, strings.Fields("leases end --host=host-3 --reason=x --now --yes --output=json")...)
+	status, stdout, stderr := lockd(t, "leases", "end", "--host=host-3", "--reason=x",
+		"--now", "--yes", "--output=json")
 	requireResult(status, stderr, cli.ExitOK, "later/x")
-	var result struct{ Leases []struct{ Owner, Outcome string } }
-	if err := json.Unmarshal([]byte(stdout), &result); err != nil || fmt.Sprint(result.Leases) != "[{ci@host-3 ended}]" {
-		t.Fatalf("%v: %s", err, stdout)
+	var result struct {
+		Leases []struct{ Owner, Outcome string }
+	}
+	if err := json.Unmarshal([]byte(stdout), &result); err != nil {
+		t.Fatal(err)
+	}
+	if fmt.Sprint(result.Leases) != "[{ci@host-3 ended}]" {
+		t.Fatal(stdout)
 	}
 	requireState("later/x", false, false)
 	requireState("c/x", true, false)

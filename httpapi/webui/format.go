@@ -112,7 +112,9 @@ func lastSignOf(heardMillis *int64, expiresInMillis int64) *lastSign {
 }
 
 func newLastSign(heardMillis, ttlMillis int64) *lastSign {
-	return &lastSign{Moment: millisAgo(heardMillis), IsSilent: heardMillis > ttlMillis/2, IsOverdue: heardMillis > ttlMillis}
+	return &lastSign{
+		Moment: millisAgo(heardMillis), IsSilent: heardMillis > ttlMillis/2, IsOverdue: heardMillis > ttlMillis,
+	}
 }
 
 // countdown is a time that is left, for the template "left".

@@ -113,7 +113,8 @@ func parsePages() map[string]*template.Template {
 	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(pageFiles, "pages/layout.html", "pages/parts.html"))
 	templates := make(map[string]*template.Template)
 	for _, name := range []string{
-		"now.html", "locks.html", "lock.html", "lease.html", "host.html", "cluster.html", "problem.html", "runbook.html",
+		"now.html", "locks.html", "lock.html", "lease.html", "host.html",
+		"cluster.html", "problem.html", "runbook.html",
 	} {
 		templates[name] = template.Must(template.Must(layout.Clone()).ParseFS(pageFiles, "pages/"+name))
 	}

@@ -86,8 +86,7 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 		delete(unshown, id)
 		report.Results[i] = Result{LeaseID: id, Owner: l.Owner, Outcome: NotTried}
 		// One renewal stops everything: a script on the same host gives no sign of life during a step.
-		wasRenewed := l.HeardMillis != nil && *l.HeardMillis < sinceShown.Milliseconds()-1
-		if request.Now && wasRenewed {
+		if request.Now && wasHeardWithin(l, sinceShown) {
 			return nil, ErrAlive
 		}
 		if delays[i], err = l.SafeLockDelay(); err != nil {
@@ -111,6 +110,12 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 		}
 	}
 	return report, nil
+}
+
+// wasHeardWithin allows for the rounding of both times. It ignores a silence of 0, which a leader of an earlier release
+// reports for as long as a minimum hold lasts if it has never heard from the holder.
+func wasHeardWithin(l *api.Lease, d time.Duration) bool {
+	return l.HeardMillis != nil && *l.HeardMillis > 0 && *l.HeardMillis < d.Milliseconds()-1
 }
 
 // endAll ends the leases whose results are NotTried, and updates those.

@@ -119,15 +119,17 @@ func TestEndWithoutLockDelayNeedsASilentHost(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		renewed string
+		silence time.Duration
 		now     bool
 		wantErr error
 	}{
-		{"a listed lease was renewed", "b", true, ErrAlive},
-		{"with the lock-delay", "b", false, nil},
-		{"the host has rebooted", "new", true, nil},
+		{"a listed lease was renewed", "b", time.Second, true, ErrAlive},
+		{"with the lock-delay", "b", time.Second, false, nil},
+		{"the host has rebooted", "new", time.Second, true, nil},
+		{"an older leader has inherited a hold", "b", 0, true, nil},
 	} {
 		f := newFakeCluster("a", "b")
-		f.add(tt.renewed, "ci@host-3", time.Second)
+		f.add(tt.renewed, "ci@host-3", tt.silence)
 		request := requestFor("a", "b")
 		request.Now = tt.now
 		_, err := End(f, request)

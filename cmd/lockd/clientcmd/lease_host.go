@@ -74,7 +74,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 	}
 	report, err := hostleases.End(cluster, request)
 	if errors.Is(err, hostleases.ErrAlive) {
-		return fmt.Errorf("nothing was ended: %w; leave out --now, and its locks stay closed until it must have stopped", err)
+		return fmt.Errorf("nothing was ended: %w; without --now, its locks stay closed for a TTL", err)
 	} else if err != nil {
 		return fmt.Errorf("nothing was ended: %w", err)
 	}
@@ -155,7 +155,7 @@ func writeSelection(out io.Writer, s *hostleases.Selection, summary *hostleases.
 	switch {
 	case summary.Locks == 0:
 	case summary.LockDelay == 0:
-		fmt.Fprintln(out, "--now frees the locks immediately: a job that still runs there overlaps with the next holder")
+		fmt.Fprintln(out, "--now frees the locks immediately: a job that still runs overlaps with the next holder")
 	default:
 		fmt.Fprintf(out, "the locks will stay closed for up to %v; --now cannot be added later\n",
 			summary.LockDelay.Round(time.Second))
@@ -166,7 +166,8 @@ func writeReport(out io.Writer, report *hostleases.Report) {
 	var failed [][]string
 	for _, result := range report.Results {
 		if result.Err != nil {
-			failed = append(failed, []string{result.LeaseID, result.Owner, string(result.Outcome), failureText(&result)})
+			row := []string{result.LeaseID, result.Owner, string(result.Outcome), failureText(&result)}
+			failed = append(failed, row)
 		}
 	}
 	writeSection(out, "LEASE OWNER OUTCOME ERROR", failed)
