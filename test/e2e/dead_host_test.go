@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -116,8 +117,15 @@ func TestWebPagesEndTheLeasesOfAHost(t *testing.T) {
 	hold := func(owner, lock string) {
 		proc.PostJSON(n.URL, acquirePath("jobs", lock), m{"ttl": "10m", "owner": owner}).RequireStatus(t, 200)
 	}
-	const overOneForm = 1001
-	parallel(overOneForm, 32, func(i int) { hold("ci@host-3", fmt.Sprint(i)) })
+	var holders sync.WaitGroup
+	for worker := range 13 {
+		holders.Go(func() {
+			for i := range 77 { // 1,001 in all, one more than a form takes
+				hold("ci@host-3", fmt.Sprint(worker, "-", i))
+			}
+		})
+	}
+	holders.Wait()
 	hold("ci@host-38", "neighbour")
 	tab := browser.OpenTab(t)
 	tab.Open(n.URL + "/ui/locks?search=host-3")
@@ -146,7 +154,7 @@ func TestWebPagesOpenAClosedLockOnce(t *testing.T) {
 	proc.PostJSON(n.URL, lock+"/force-release", m{"reason": "hangs", "lock_delay": "1h"}).RequireStatus(t, 200)
 	lastToken := proc.GetJSON(n.URL, lock).NumberField("last_token")
 	form := url.Values{"closed_after": {fmt.Sprint(lastToken)}, "reason": {"off"}}
-	parallel(16, 16, func(int) {
+	press := func() {
 		response, err := http.PostForm(n.URL+webLockPage, form)
 		if err != nil {
 			t.Error(err)
@@ -156,7 +164,12 @@ func TestWebPagesOpenAClosedLockOnce(t *testing.T) {
 		if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusConflict {
 			t.Errorf("status %d", response.StatusCode)
 		}
-	})
+	}
+	var presses sync.WaitGroup
+	for range 16 {
+		presses.Go(press)
+	}
+	presses.Wait()
 	if html := readPage(t, n.URL+webLockPage); !strings.Contains(html, "Held by bob") {
 		t.Errorf("bob does not hold the lock: %s", html)
 	}
