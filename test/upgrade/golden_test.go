@@ -39,6 +39,7 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/5.log":           "3f0a2c47fa6618197d1136b12677c478",
 	"sharding/systemgroup/testdata/formats/5.snapshot":      "cc8d70e79a69ddaef6e63a262b033bbd",
 	"lease/testdata/formats/6.log":                          "97717773fc6b3d3c07c9ccba100fa9b4",
+	"lease/testdata/formats/6.forced_end.json.gz":           "2e8f70aa2f12395b0ed222d75f1659ac",
 	"lease/testdata/formats/6.snapshot":                     "2ea5f6698da7983ecde827ca60d2b6d4",
 	"lease/testdata/formats/6.tests.json.gz":                "1d328b81d6506d5d4cee4381e0de9448",
 	"sharding/systemgroup/testdata/formats/6.log":           "8861a9c065e6391ebe5be67e24307510",
