@@ -19,7 +19,7 @@ func (n *Node) watchLinks(ctx context.Context) {
 		peers := n.raftNode.Transport()
 		for _, group := range n.core.ObserveLinks(peers.Links(), peers.StoppedPeers()) {
 			n.cfg.Logger.Warn().Uint64("group", uint64(group)).
-				Msg("transferring the leadership to a node that reaches more peers; check the network")
+				Msg("transferring the leadership to a node that reaches more peers; this one is overloaded, or its network fails")
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	errSilent     = errors.New("no message received for too long")
+	errSilent     = errors.New("no message received for too long: one of the nodes is overloaded or paused, or the network fails")
 	errPeerClosed = errors.New("closed by the peer")
 )
 
