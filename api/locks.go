@@ -311,4 +311,6 @@ type DeadlockedLease struct {
 	WaitsFor LockName `json:"waits_for"`
 	// BehindMultilock is set if the next lease does not hold the lock, but blocks it with a waiting multi-lock.
 	BehindMultilock bool `json:"behind_multilock,omitzero"`
+	// WaitingLeaseID is set if the caller that holds the lease waits under another one.
+	WaitingLeaseID string `json:"waiting_lease_id,omitzero"`
 }

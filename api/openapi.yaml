@@ -64,7 +64,7 @@ paths:
         A client that closes the connection, or only its own side of it, leaves the queue. A grant that could not be
         delivered is released, unless the request had an Idempotency-Key or another request of the lease received it.
         A proxy may hide that the connection was closed, so a client with a key should also withdraw with `cancel`.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}]
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}, {$ref: "#/components/parameters/Holding"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/AcquireRequest"}}}}
       responses:
         "200":
@@ -524,7 +524,7 @@ paths:
 
         The locks and the lease may be in any namespaces. Each queue is served in order of arrival. While the request
         waits in one namespace, it may reserve locks of other namespaces for a short time.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}]
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}, {$ref: "#/components/parameters/Cancel"}, {$ref: "#/components/parameters/Holding"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
         "200":
@@ -1492,7 +1492,7 @@ paths:
       operationId: showLeasePage
       x-lockd-needs: none
       summary: Show the web page of a lease.
-      description: As with other pages, a refusal of the API sets the status. It is 404 if the lease has ended.
+      description: As with other pages, a refusal of the API sets the status. It is 404 if the lease has ended. `-` with `?host=NAME` shows the leases of a host.
       responses:
         "200": {description: The page., content: {text/html: {schema: {type: string}}}}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1515,6 +1515,8 @@ paths:
               properties:
                 reason: {type: string}
                 at_once: {type: string, description: "Not empty: others can acquire the locks immediately."}
+                leases: {type: string, description: "On a host's page: the ids that it has shown."}
+                shown_at: {type: string, description: "On a host's page: when it was shown."}
       responses:
         "200": {description: The page., content: {text/html: {schema: {type: string}}}}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1552,9 +1554,10 @@ paths:
           application/x-www-form-urlencoded:
             schema:
               type: object
-              required: [token, reason]
+              required: [reason]
               properties:
                 token: {type: integer, format: int64, minimum: 1}
+                closed_after: {type: integer, format: int64, description: "In place of `token`: opens a closed lock, if this is still its last token."}
                 reason: {type: string}
                 at_once: {type: string, description: "Not empty: others can acquire the lock immediately."}
       responses:
@@ -1614,6 +1617,13 @@ components:
     ChangeInPath: {name: change, in: path, required: true, description: The id of a change., schema: {type: string, maxLength: 128}}
     DryRun: {name: dry_run, in: query, description: Return what would move and change nothing., schema: {type: boolean, const: true}}
     Force: {name: force, in: query, description: "Proceed even if too few nodes, or too few live ones, would remain for the replicas.", schema: {type: boolean, const: true}}
+    Holding:
+      name: Lockd-Holding
+      in: header
+      description: |
+        For an acquire with `wait`: the ids of up to 16 other leases that the caller holds, separated by commas. They serve only
+        the report of deadlocks.
+      schema: {type: string}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
@@ -1972,6 +1982,9 @@ components:
               properties:
                 lease_id: {$ref: "#/components/schemas/LeaseID"}
                 owner: {$ref: "#/components/schemas/Owner"}
+                waiting_lease_id:
+                  $ref: "#/components/schemas/LeaseID"
+                  description: Present if the caller that holds the lease waits under another one, and has sent `Lockd-Holding`.
                 behind_multilock:
                   type: boolean
                   description: Present if the next lease does not hold the lock, but blocks it with a waiting multi-lock.
@@ -2804,6 +2817,9 @@ components:
             - would_lose_quorum
             - wrong_cluster
         needs: {$ref: "#/components/schemas/Rule"}
+        forced:
+          type: boolean
+          description: "For `lease_not_found`: an operator has ended the lease while the acquire waited. Do not queue again."
         superseded_by:
           type: object
           description: "For `superseded`: the acquire that has replaced this one."

@@ -38,6 +38,12 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 	if op.OneShot != nil {
 		op.OneShot.MadeBy = x.caller.LeaseMaker()
 	}
+	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: op}}
+	if t.Wait > 0 {
+		if cmd.HeldLeases, err = readHeldLeases(r); err != nil {
+			return nil, err
+		}
+	}
 	oneShot := op.OneShot != nil
 	hasKey := len(r.Header[idempotencyHeader]) > 0
 	x.waitsFor = waitRequest{
@@ -50,7 +56,7 @@ func (s *Server) acquireForClient(x *requestContext, r *http.Request, t *acquire
 		return nil, err
 	}
 	defer done()
-	granted, err := s.executeWithKey(ctx, x, r, &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: op}})
+	granted, err := s.executeWithKey(ctx, x, r, cmd)
 	x.hasWaited = t.Wait > 0 && (err != nil || granted.WaitedMs > 0)
 	switch {
 	case errors.Is(err, errWaitRoomFull):

@@ -338,6 +338,8 @@ type WaitListOptions struct {
 	// HoldersOnly leaves out the waits for a single lock of leases that hold no lock in any
 	// group. Only the others can be part of a deadlock.
 	HoldersOnly bool
+	// HoldsOthers, if set, keeps the waits of the leases whose callers hold locks under other leases.
+	HoldsOthers func(ID) bool
 	MaxHolders  int // listed for each lock
 }
 
@@ -352,7 +354,9 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 			break
 		}
 		scanned++
-		if l := s.leaseRecord(r.lease); l.endRecord != nil || o.HoldersOnly && !l.mayHoldLocks() && !r.isMultilock() {
+		l := s.leaseRecord(r.lease)
+		mayBlockOthers := l.mayHoldLocks() || r.isMultilock() || o.HoldsOthers != nil && o.HoldsOthers(r.lease)
+		if l.endRecord != nil || o.HoldersOnly && !mayBlockOthers {
 			continue
 		}
 		for i := range r.requestedLocks {

@@ -23,6 +23,30 @@ type blockedWait struct {
 	spare int64
 }
 
+// blockedLeases returns the leases that are not released while the wait lasts: its own, and those that its caller holds.
+func (w *blockedWait) blockedLeases() []lease.ID {
+	ids := []lease.ID{w.waiter}
+	for _, raw := range w.view.Queue[0].HeldLeases {
+		if id := lease.IDFromBytes(raw); !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// addHeldLeases completes the waits with the leases that their callers hold. For a transaction, another group than
+// that of the lock may know them.
+func addHeldLeases(waits []*leasepb.LockView, holding []*leasepb.Waiter) {
+	held := make(map[lease.ID][][]byte)
+	for _, w := range holding {
+		id := lease.IDFromBytes(w.Lease)
+		held[id] = append(held[id], w.HeldLeases...)
+	}
+	for _, v := range waits {
+		v.Queue[0].HeldLeases = held[lease.IDFromBytes(v.Queue[0].Lease)]
+	}
+}
+
 // waitID identifies a request in the queue of a lock.
 type waitID struct {
 	waiter          lease.ID
@@ -56,7 +80,7 @@ func requestIDOf(w *leasepb.Waiter, namespace string) requestID {
 	return id
 }
 
-// stuckWaits are the waits of each lease that may never end. No list is empty.
+// stuckWaits are the waits that may never end, under each of their blockedLeases. No list is empty.
 type stuckWaits map[lease.ID][]*blockedWait
 
 // findDeadlocks returns the deadlocks that two looks at the waits of all groups show. The
@@ -70,13 +94,16 @@ func findDeadlocks(earlier, later []*leasepb.LockView) []*shardpb.Deadlock {
 	stuck := make(stuckWaits)
 	behind := make(map[lease.ID][]lease.ID) // who waits for a lease
 	for _, w := range lastingWaits(earlier, later) {
-		stuck[w.waiter] = append(stuck[w.waiter], w)
+		blocked := w.blockedLeases()
+		for _, id := range blocked {
+			stuck[id] = append(stuck[id], w)
+		}
 		for _, h := range w.holders {
 			holder := lease.IDFromBytes(h.Lease)
-			behind[holder] = append(behind[holder], w.waiter)
+			behind[holder] = append(behind[holder], blocked...)
 		}
 		if w.ahead != (requestID{}) {
-			behind[w.ahead.lease] = append(behind[w.ahead.lease], w.waiter)
+			behind[w.ahead.lease] = append(behind[w.ahead.lease], blocked...)
 		}
 	}
 	canEnd := func(w *blockedWait) bool {
@@ -126,25 +153,25 @@ func lastingWaits(earlier, later []*leasepb.LockView) (waits []*blockedWait) {
 	return waits
 }
 
-// blockerOf returns a stuck wait that must end before w can, or nil. It is a wait of a holder, or with isMultilock
-// of the multi-lock that is ahead of w.
-func (stuck stuckWaits) blockerOf(w *blockedWait) (next *blockedWait, isMultilock bool) {
+// blockerOf returns a stuck wait that must end before w can, or nil. It keeps a holder from releasing, or without one
+// belongs to the multi-lock that is ahead of w.
+func (stuck stuckWaits) blockerOf(w *blockedWait) (next *blockedWait, holder *leasepb.Holder) {
 	kept := int64(0)
 	for _, h := range w.holders {
 		if waits := stuck[lease.IDFromBytes(h.Lease)]; len(waits) > 0 {
 			kept += h.Permits
-			next = waits[0]
+			next, holder = waits[0], h
 		}
 	}
 	if kept > w.spare {
-		return next, false
+		return next, holder
 	}
 	for _, other := range stuck[w.ahead.lease] {
 		if requestIDOf(other.view.Queue[0], other.view.Namespace) == w.ahead {
-			return other, true
+			return other, nil
 		}
 	}
-	return nil, false
+	return nil, nil
 }
 
 // circles follows each deadlocked lease to a wait that blocks it, until a wait comes again.
@@ -153,20 +180,32 @@ func (stuck stuckWaits) circles() (found []*shardpb.Deadlock) {
 	for _, id := range slices.SortedFunc(maps.Keys(stuck), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) }) {
 		var walk []*blockedWait
 		var steps []*shardpb.DeadlockedLease
+		var holders []*leasepb.Holder // that block each step
 		w := stuck[id][0]
 		for !seen[w] {
 			seen[w] = true
-			next, isMultilock := stuck.blockerOf(w) // not nil: findDeadlocks has removed the waits without one
-			walk = append(walk, w)
+			next, holder := stuck.blockerOf(w) // not nil: findDeadlocks has removed the waits without one
+			walk, holders = append(walk, w), append(holders, holder)
 			steps = append(steps, &shardpb.DeadlockedLease{
 				Lease: w.waiter[:], Owner: w.view.Queue[0].Owner,
-				Namespace: w.view.Namespace, Lock: w.view.Lock, BehindMultilock: isMultilock,
+				Namespace: w.view.Namespace, Lock: w.view.Lock, BehindMultilock: holder == nil,
 			})
 			w = next
 		}
 		if at := slices.Index(walk, w); at >= 0 {
+			nameHolders(steps[at:], holders[at:])
 			found = append(found, &shardpb.Deadlock{Leases: steps[at:]})
 		}
 	}
 	return found
+}
+
+// nameHolders makes each step of a circle name the lease that blocks the previous step, where its caller waits under
+// another one. holders has the holder that blocks each step, or nil.
+func nameHolders(circle []*shardpb.DeadlockedLease, holders []*leasepb.Holder) {
+	for i, h := range holders {
+		if next := circle[(i+1)%len(circle)]; h != nil && !bytes.Equal(h.Lease, next.Lease) {
+			next.WaitingLease, next.Lease, next.Owner = next.Lease, h.Lease, h.Owner
+		}
+	}
 }

@@ -14,13 +14,17 @@ import (
 )
 
 // parseWaits parses waits such as "a:x<b,c": the lease a waits for the lock x, which b and c
-// hold. A lease name in capital letters waits for a permit of two.
+// hold. A lease name in capital letters waits for a permit of two. With "a+b:x<c", the caller of a holds b.
 func parseWaits(text string) (waits []*leasepb.LockView) {
 	for wait := range strings.FieldsSeq(text) {
 		waiter, rest, _ := strings.Cut(wait, ":")
 		lock, holders, _ := strings.Cut(rest, "<")
+		waiter, held, _ := strings.Cut(waiter, "+")
 		v := &leasepb.LockView{Namespace: "jobs", Lock: lock}
 		w := &leasepb.Waiter{Lease: testLease(waiter), Owner: waiter, Permits: 1, AtUnixMs: 7}
+		for _, name := range held {
+			w.HeldLeases = append(w.HeldLeases, testLease(string(name)))
+		}
 		if strings.ToUpper(waiter) == waiter {
 			w.Mode, v.Limit = leasepb.Mode_MODE_PERMIT, 2
 		}
@@ -44,7 +48,11 @@ func describeDeadlocks(found []*shardpb.Deadlock) string {
 	for _, d := range found {
 		var circle []string
 		for _, l := range d.Leases {
-			circle = append(circle, l.Owner+":"+l.Lock)
+			name := l.Owner
+			if l.WaitingLease != nil {
+				name = string(l.WaitingLease[1]) + "+" + string(l.Lease[1])
+			}
+			circle = append(circle, name+":"+l.Lock)
 		}
 		circles = append(circles, strings.Join(circle, ">"))
 	}
@@ -63,6 +71,12 @@ func TestFindDeadlocks(t *testing.T) {
 		{"a holder of a permit goes on", "A:x<f,b b:y<a", ""},
 		{"no holder of a permit goes on", "A:x<b,c b:y<a c:z<a", "A:x>c:z"},
 		{"a lease that waits twice", "a:v<f a:x<b b:y<a", "a:x>b:y"},
+		{"a lease for each acquire", "c+a:x<b d+b:y<a", "c+a:x>d+b:y"},
+		{"nested locks in the same order", "c+a:x<b d+b:y<f e:z<a", ""},
+		{"several held leases", "c+fag:x<b b:y<a", "c+a:x>b:y"},
+		{"a caller waits for itself", "c+a:x<a", "c+a:x"},
+		{"a caller names its own lease", "a+a:x<b b:y<a", "a:x>b:y"},
+		{"another permit is given back", "C+a:x<a,f", ""},
 	} {
 		waits := parseWaits(test.waits)
 		if got := describeDeadlocks(findDeadlocks(waits, waits)); got != test.want {

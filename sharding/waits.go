@@ -74,6 +74,7 @@ func (r *Router) scanWaits(ctx context.Context, q *shardpb.WaitsQuery) (all *sha
 	for _, p := range pages {
 		all.Locks, all.More = append(all.Locks, p.Locks...), all.More || p.More
 		all.WaitsCount += p.WaitsCount
+		all.HoldingWaiters = append(all.HoldingWaiters, p.HoldingWaiters...)
 	}
 	return all, missing, nil
 }
@@ -140,10 +141,14 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 
 func deadlockOf(d *shardpb.Deadlock) (circle []api.DeadlockedLease) {
 	for _, l := range d.Leases {
-		circle = append(circle, api.DeadlockedLease{
+		step := api.DeadlockedLease{
 			LeaseID: lease.IDFromBytes(l.Lease).String(), Owner: l.Owner,
 			WaitsFor: api.LockName{Namespace: l.Namespace, Lock: l.Lock}, BehindMultilock: l.BehindMultilock,
-		})
+		}
+		if l.WaitingLease != nil {
+			step.WaitingLeaseID = lease.IDFromBytes(l.WaitingLease).String()
+		}
+		circle = append(circle, step)
 	}
 	return circle
 }
@@ -170,6 +175,7 @@ func (n *Node) watchDeadlocks(ctx context.Context) {
 			n.cfg.Logger.Debug().Err(err).Msg("cannot look for deadlocks")
 			continue // no group answers
 		}
+		addHeldLeases(all.Locks, all.HoldingWaiters)
 		found := findDeadlocks(earlier, all.Locks)
 		n.core.deadlocks.Store(&found)
 		earlier = all.Locks

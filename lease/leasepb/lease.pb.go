@@ -645,6 +645,9 @@ type Command struct {
 	Request *Attempt `protobuf:"bytes,7,opt,name=request,proto3" json:"request,omitempty"`
 	// Earlier requests of the same process, whose outcomes the group can forget.
 	Heard []*HeardRequest `protobuf:"bytes,8,rep,name=heard,proto3" json:"heard,omitempty"`
+	// For an Acquire that may wait: other leases that its caller holds. Apply ignores them, so they need no format.
+	// The leader remembers them for the search for deadlocks.
+	HeldLeases [][]byte `protobuf:"bytes,90,rep,name=held_leases,json=heldLeases,proto3" json:"held_leases,omitempty"`
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_ClaimInitialRanges
@@ -792,6 +795,13 @@ func (x *Command) GetRequest() *Attempt {
 func (x *Command) GetHeard() []*HeardRequest {
 	if x != nil {
 		return x.Heard
+	}
+	return nil
+}
+
+func (x *Command) GetHeldLeases() [][]byte {
+	if x != nil {
+		return x.HeldLeases
 	}
 	return nil
 }
@@ -6409,9 +6419,10 @@ type Waiter struct {
 	AtUnixMs int64                  `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // when it was queued; 0 if that is not known
 	Metadata []*MetadataPair        `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty"`
 	// In lists of waits, one of these identifies the request among those of its lease.
-	TransactionNumber uint64 `protobuf:"varint,8,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"` // for a Prepare or an intent
-	ArrivalNumber     uint64 `protobuf:"varint,9,opt,name=arrival_number,json=arrivalNumber,proto3" json:"arrival_number,omitempty"`             // for an acquire; unique within the namespace
-	Supersede         bool   `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`                                         // as in Acquire
+	TransactionNumber uint64   `protobuf:"varint,8,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"` // for a Prepare or an intent
+	ArrivalNumber     uint64   `protobuf:"varint,9,opt,name=arrival_number,json=arrivalNumber,proto3" json:"arrival_number,omitempty"`             // for an acquire; unique within the namespace
+	Supersede         bool     `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`                                         // as in Acquire
+	HeldLeases        [][]byte `protobuf:"bytes,90,rep,name=held_leases,json=heldLeases,proto3" json:"held_leases,omitempty"`                      // as in Command; only in the search for deadlocks
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6514,6 +6525,13 @@ func (x *Waiter) GetSupersede() bool {
 		return x.Supersede
 	}
 	return false
+}
+
+func (x *Waiter) GetHeldLeases() [][]byte {
+	if x != nil {
+		return x.HeldLeases
+	}
+	return nil
 }
 
 type LockView struct {
@@ -7021,7 +7039,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xfa\x15\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x9b\x16\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -7034,7 +7052,9 @@ const file_lease_proto_rawDesc = "" +
 	"\rmax_key_bytes\x18F \x01(\x03R\vmaxKeyBytes\x12)\n" +
 	"\x11node_full_of_keys\x18G \x01(\tR\x0enodeFullOfKeys\x121\n" +
 	"\arequest\x18\a \x01(\v2\x17.lockd.lease.v1.AttemptR\arequest\x122\n" +
-	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12V\n" +
+	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12\x1f\n" +
+	"\vheld_leases\x18Z \x03(\fR\n" +
+	"heldLeases\x12V\n" +
 	"\x14claim_initial_ranges\x18\n" +
 	" \x01(\v2\".lockd.lease.v1.ClaimInitialRangesH\x00R\x12claimInitialRanges\x12@\n" +
 	"\fcreate_lease\x18\v \x01(\v2\x1b.lockd.lease.v1.CreateLeaseH\x00R\vcreateLease\x123\n" +
@@ -7500,7 +7520,7 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\bisFenced\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
 	"\tresources\x18= \x03(\tR\tresourcesB\v\n" +
-	"\t_heard_ms\"\xe0\x02\n" +
+	"\t_heard_ms\"\x81\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -7512,7 +7532,9 @@ const file_lease_proto_rawDesc = "" +
 	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12-\n" +
 	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12%\n" +
 	"\x0earrival_number\x18\t \x01(\x04R\rarrivalNumber\x12\x1c\n" +
-	"\tsupersede\x18F \x01(\bR\tsupersede\"\x88\x06\n" +
+	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x1f\n" +
+	"\vheld_leases\x18Z \x03(\fR\n" +
+	"heldLeases\"\x88\x06\n" +
 	"\bLockView\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +

@@ -136,13 +136,15 @@ const (
 
 func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) queryReply {
 	o := lease.WaitListOptions{Limit: int(q.Limit), HoldersOnly: q.HoldersOnly, MaxHolders: maxWaitHolders}
+	var holding holdingWaiters
 	if q.HoldersOnly {
-		o.MaxHolders = maxDeadlockHolders
+		holding = s.leader.waiting.heldLeases.byLease()
+		o.MaxHolders, o.HoldsOthers = maxDeadlockHolders, holding.contains
 	}
 	count := int64(s.State.Stats().Waiters)
 	return s.startScan(now, "", func(state *lease.State) (*shardpb.Page, []lease.Intent) {
 		waits, more := state.Waits(o)
-		return &shardpb.Page{Locks: waits, More: more, WaitsCount: count}, nil
+		return &shardpb.Page{Locks: waits, More: more, WaitsCount: count, HoldingWaiters: holding.messages(waits)}, nil
 	})
 }
 

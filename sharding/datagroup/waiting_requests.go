@@ -15,11 +15,15 @@ import (
 type waitingRequests struct {
 	leader         *shardLeader
 	queuedRequests map[lease.AttemptID]*pendingAcquire
+	heldLeases     heldLeases
 	grace          gracePeriods
 }
 
 func newWaitingRequests(l *shardLeader) waitingRequests {
-	return waitingRequests{leader: l, queuedRequests: make(map[lease.AttemptID]*pendingAcquire), grace: newGracePeriods(l)}
+	return waitingRequests{
+		leader: l, queuedRequests: make(map[lease.AttemptID]*pendingAcquire), heldLeases: make(heldLeases),
+		grace: newGracePeriods(l),
+	}
 }
 
 // adoptWaitingAttempts makes a detached pendingAcquire for each queue entry that has none. Their
@@ -64,6 +68,11 @@ func (q *waitingRequests) enqueueRequest(now time.Duration, cmd *leasepb.Command
 				Attempt: attempt, SendCount: o.Result.Attempt.GetSendCount(),
 				Lease: id.Lease, Namespace: id.Namespace, Lock: id.Lock,
 			}
+		}
+	}
+	if len(cmd.HeldLeases) > 0 {
+		q.heldLeases[attempt] = &holdingWaiter{
+			lease: w.waitingAttempt.Lease, held: cmd.HeldLeases, isTransaction: o.Result.Transaction != nil,
 		}
 	}
 	return w
@@ -124,6 +133,7 @@ func (q *waitingRequests) answerRequests(now, proposed time.Duration, o *lease.O
 			w, detached = &pendingAcquire{leader: q.leader, waitingSince: now}, q.grace.afterTakeover()
 		}
 		delete(q.queuedRequests, a.Attempt)
+		delete(q.heldLeases, a.Attempt)
 		if r.Code == leasepb.Code_WRONG_GROUP {
 			w.Settle(nil, routing.ErrNamespaceMoving)
 			continue

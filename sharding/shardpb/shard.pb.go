@@ -3249,10 +3249,13 @@ type Page struct {
 	Namespaces []string               `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	More       bool                   `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
 	// For queries about all namespaces: the ranges of hashes that the group had active.
-	Ranges        []*leasepb.HashRange `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	WaitsCount    int64                `protobuf:"varint,6,opt,name=waits_count,json=waitsCount,proto3" json:"waits_count,omitempty"` // all waits of the group
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ranges     []*leasepb.HashRange `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	WaitsCount int64                `protobuf:"varint,6,opt,name=waits_count,json=waitsCount,proto3" json:"waits_count,omitempty"` // all waits of the group
+	// With holders_only: the lease and the held_leases of listed waits, and of transactions, which may wait in other
+	// groups.
+	HoldingWaiters []*leasepb.Waiter `protobuf:"bytes,90,rep,name=holding_waiters,json=holdingWaiters,proto3" json:"holding_waiters,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Page) Reset() {
@@ -3325,6 +3328,13 @@ func (x *Page) GetWaitsCount() int64 {
 		return x.WaitsCount
 	}
 	return 0
+}
+
+func (x *Page) GetHoldingWaiters() []*leasepb.Waiter {
+	if x != nil {
+		return x.HoldingWaiters
+	}
+	return nil
 }
 
 type Deadlocks struct {
@@ -3425,8 +3435,10 @@ type DeadlockedLease struct {
 	Lock      string `protobuf:"bytes,4,opt,name=lock,proto3" json:"lock,omitempty"`
 	// The next lease does not hold the lock, but its multi-lock is ahead.
 	BehindMultilock bool `protobuf:"varint,5,opt,name=behind_multilock,json=behindMultilock,proto3" json:"behind_multilock,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set if the caller that holds lease waits under another one.
+	WaitingLease  []byte `protobuf:"bytes,6,opt,name=waiting_lease,json=waitingLease,proto3" json:"waiting_lease,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeadlockedLease) Reset() {
@@ -3492,6 +3504,13 @@ func (x *DeadlockedLease) GetBehindMultilock() bool {
 		return x.BehindMultilock
 	}
 	return false
+}
+
+func (x *DeadlockedLease) GetWaitingLease() []byte {
+	if x != nil {
+		return x.WaitingLease
+	}
+	return nil
 }
 
 // SystemCommand is an entry of the system group's log.
@@ -8281,7 +8300,7 @@ const file_shard_proto_rawDesc = "" +
 	"\rexpires_in_ms\x18\x03 \x01(\x03R\vexpiresInMs\x12,\n" +
 	"\x04lost\x18\x04 \x03(\v2\x18.lockd.lease.v1.LostLockR\x04lost\x12\x1d\n" +
 	"\n" +
-	"lost_count\x18\x05 \x01(\x03R\tlostCount\"\xf1\x01\n" +
+	"lost_count\x18\x05 \x01(\x03R\tlostCount\"\xb2\x02\n" +
 	"\x04Page\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LockViewR\x05locks\x121\n" +
 	"\x06leases\x18\x02 \x03(\v2\x19.lockd.lease.v1.LeaseViewR\x06leases\x12\x1e\n" +
@@ -8291,17 +8310,19 @@ const file_shard_proto_rawDesc = "" +
 	"\x04more\x18\x04 \x01(\bR\x04more\x121\n" +
 	"\x06ranges\x18\x05 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\x1f\n" +
 	"\vwaits_count\x18\x06 \x01(\x03R\n" +
-	"waitsCount\"F\n" +
+	"waitsCount\x12?\n" +
+	"\x0fholding_waiters\x18Z \x03(\v2\x16.lockd.lease.v1.WaiterR\x0eholdingWaiters\"F\n" +
 	"\tDeadlocks\x129\n" +
 	"\tdeadlocks\x18\x01 \x03(\v2\x1b.lockd.sharding.v1.DeadlockR\tdeadlocks\"F\n" +
 	"\bDeadlock\x12:\n" +
-	"\x06leases\x18\x01 \x03(\v2\".lockd.sharding.v1.DeadlockedLeaseR\x06leases\"\x9a\x01\n" +
+	"\x06leases\x18\x01 \x03(\v2\".lockd.sharding.v1.DeadlockedLeaseR\x06leases\"\xbf\x01\n" +
 	"\x0fDeadlockedLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x04 \x01(\tR\x04lock\x12)\n" +
-	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\"\xd9\v\n" +
+	"\x10behind_multilock\x18\x05 \x01(\bR\x0fbehindMultilock\x12#\n" +
+	"\rwaiting_lease\x18\x06 \x01(\fR\fwaitingLease\"\xd9\v\n" +
 	"\rSystemCommand\x12<\n" +
 	"\tbootstrap\x18\x01 \x01(\v2\x1c.lockd.sharding.v1.BootstrapH\x00R\tbootstrap\x12F\n" +
 	"\rregister_node\x18\x02 \x01(\v2\x1f.lockd.sharding.v1.RegisterNodeH\x00R\fregisterNode\x12C\n" +
@@ -8886,7 +8907,8 @@ var file_shard_proto_goTypes = []any{
 	(*leasepb.HashRange)(nil),        // 111: lockd.lease.v1.HashRange
 	(*leasepb.LockRef)(nil),          // 112: lockd.lease.v1.LockRef
 	(*leasepb.LostLock)(nil),         // 113: lockd.lease.v1.LostLock
-	(*leasepb.CopyRecords)(nil),      // 114: lockd.lease.v1.CopyRecords
+	(*leasepb.Waiter)(nil),           // 114: lockd.lease.v1.Waiter
+	(*leasepb.CopyRecords)(nil),      // 115: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
 	18,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
@@ -8957,90 +8979,91 @@ var file_shard_proto_depIdxs = []int32{
 	106, // 65: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
 	107, // 66: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
 	111, // 67: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	42,  // 68: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	43,  // 69: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	48,  // 70: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	71,  // 71: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	73,  // 72: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	74,  // 73: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	76,  // 74: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	77,  // 75: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	79,  // 76: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	80,  // 77: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	75,  // 78: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	66,  // 79: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	67,  // 80: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	70,  // 81: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	60,  // 82: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	54,  // 83: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	55,  // 84: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	50,  // 85: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	51,  // 86: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	68,  // 87: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	53,  // 88: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	45,  // 89: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	57,  // 90: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	62,  // 91: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	64,  // 92: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 93: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	78,  // 94: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	56,  // 95: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	52,  // 96: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	61,  // 97: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	111, // 98: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	52,  // 99: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	69,  // 100: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	57,  // 101: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	59,  // 102: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	58,  // 103: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	57,  // 104: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	59,  // 105: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	61,  // 106: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	62,  // 107: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	58,  // 108: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	63,  // 109: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	111, // 110: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	65,  // 111: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	65,  // 112: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 113: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 114: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	72,  // 115: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 116: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	64,  // 117: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	111, // 118: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 119: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	78,  // 120: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 121: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	64,  // 122: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 123: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	81,  // 124: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	72,  // 125: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	78,  // 126: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	64,  // 127: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	65,  // 128: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	56,  // 129: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	52,  // 130: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	61,  // 131: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	62,  // 132: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	49,  // 133: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	46,  // 134: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	69,  // 135: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	47,  // 136: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	72,  // 137: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	78,  // 138: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	64,  // 139: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 140: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	65,  // 141: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	111, // 142: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	111, // 143: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	111, // 144: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	114, // 145: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 146: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	147, // [147:147] is the sub-list for method output_type
-	147, // [147:147] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	114, // 68: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	42,  // 69: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	43,  // 70: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	48,  // 71: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	71,  // 72: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	73,  // 73: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	74,  // 74: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	76,  // 75: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	77,  // 76: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	79,  // 77: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	80,  // 78: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	75,  // 79: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	66,  // 80: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	67,  // 81: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	70,  // 82: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	60,  // 83: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	54,  // 84: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	55,  // 85: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	50,  // 86: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	51,  // 87: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	68,  // 88: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	53,  // 89: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	45,  // 90: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	57,  // 91: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	62,  // 92: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	64,  // 93: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	65,  // 94: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	78,  // 95: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	56,  // 96: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	52,  // 97: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	61,  // 98: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	111, // 99: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	52,  // 100: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	69,  // 101: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	57,  // 102: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	59,  // 103: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	58,  // 104: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	57,  // 105: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	59,  // 106: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	61,  // 107: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	62,  // 108: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	58,  // 109: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	63,  // 110: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	111, // 111: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	65,  // 112: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	65,  // 113: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 114: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 115: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	72,  // 116: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 117: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	64,  // 118: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	111, // 119: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 120: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	78,  // 121: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 122: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	64,  // 123: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	65,  // 124: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	81,  // 125: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	72,  // 126: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	78,  // 127: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	64,  // 128: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	65,  // 129: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	56,  // 130: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	52,  // 131: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	61,  // 132: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	62,  // 133: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	49,  // 134: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	46,  // 135: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	69,  // 136: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	47,  // 137: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	72,  // 138: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	78,  // 139: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	64,  // 140: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	65,  // 141: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	65,  // 142: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	111, // 143: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	111, // 144: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	111, // 145: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	115, // 146: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 147: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	148, // [148:148] is the sub-list for method output_type
+	148, // [148:148] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }

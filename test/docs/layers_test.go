@@ -18,7 +18,7 @@ var layers = [][]string{
 	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
-	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "sharding/ring"},
+	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "internal/results", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding"},
@@ -27,7 +27,7 @@ var layers = [][]string{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
-	{"docs", "internal/links", "internal/overload", "internal/printable"},
+	{"docs", "internal/holding", "internal/links", "internal/overload", "internal/printable"},
 }
 
 func layerOf(pkg string) int {

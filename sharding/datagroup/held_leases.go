@@ -1,0 +1,55 @@
+package datagroup
+
+import (
+	"bytes"
+	"slices"
+
+	"lockd/lease"
+	"lockd/lease/leasepb"
+)
+
+// heldLeases are the leases that the callers of waiting attempts hold (Command.HeldLeases). Only the leader keeps
+// them. Its successor learns them when the serving nodes send their attempts again.
+type heldLeases map[lease.AttemptID]*holdingWaiter
+
+// holdingWaiter is never changed in place, because scans read it in the background.
+type holdingWaiter struct {
+	lease         lease.ID
+	held          [][]byte
+	isTransaction bool // it may wait in other groups
+}
+
+// holdingWaiters has the attempts of each waiting lease whose caller holds others.
+type holdingWaiters map[lease.ID][]*holdingWaiter
+
+func (h heldLeases) byLease() holdingWaiters {
+	waiters := make(holdingWaiters, len(h))
+	for _, w := range h {
+		waiters[w.lease] = append(waiters[w.lease], w)
+	}
+	return waiters
+}
+
+func (h holdingWaiters) contains(id lease.ID) bool { return h[id] != nil }
+
+// messages returns those that have one of the waits, and all transactions, in order of lease.
+func (h holdingWaiters) messages(waits []*leasepb.LockView) (messages []*leasepb.Waiter) {
+	isListed := make(map[lease.ID]bool, len(waits))
+	for _, v := range waits {
+		isListed[lease.IDFromBytes(v.Queue[0].Lease)] = true
+	}
+	for id, attempts := range h {
+		var held [][]byte
+		for _, w := range attempts {
+			if isListed[id] || w.isTransaction {
+				held = append(held, w.held...)
+			}
+		}
+		if len(held) > 0 {
+			slices.SortFunc(held, bytes.Compare)
+			messages = append(messages, &leasepb.Waiter{Lease: id[:], HeldLeases: slices.CompactFunc(held, bytes.Equal)})
+		}
+	}
+	slices.SortFunc(messages, func(a, b *leasepb.Waiter) int { return bytes.Compare(a.Lease, b.Lease) })
+	return messages
+}
