@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"lockd/api"
@@ -289,6 +290,8 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		a.refusal, a.servedAt = err, now
 		a.nodeErrs.forget(answer.request.node)
 		a.noteStillWaiting(answer.sentAt, now)
+	case isForcedEnd(err):
+		return nil, a.refuse(err)
 	case errors.Is(err, ErrLost) && a.supersedes():
 		// Under a new key, the request would supersede those that have come since.
 		return nil, a.refuse(fmt.Errorf("the grant has ended before its response arrived: %w", err))
@@ -388,7 +391,9 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl
 	l.tokens = tokensOf(grant, len(a.names))
 	l.setSlots(grant)
-	l.ctx, l.cancel = context.WithCancelCause(a.callerCtx)
+	l.scope.Context = a.callerCtx
+	l.scope.leaseID, _, _ = strings.Cut(grant.Lease, ".")
+	l.ctx, l.cancel = context.WithCancelCause(&l.scope)
 	a.client.renewer.add(l)
 	return l
 }

@@ -40,6 +40,9 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 // the open ones, because the others may hang or fail.
 func (a *acquisition) sendRequest() {
 	r := a.acquireRequest(a.plan.requestWait)
+	if a.plan.requestWait > 0 {
+		r.Header = heldLeasesHeader(a.callerCtx)
+	}
 	now, isAlone := a.client.clock(), len(a.open) == 0
 	mayHaveTwo := a.hasSpare || a.plan.requestWait == 0
 	namespace := r.namespace

@@ -17,7 +17,8 @@ import (
 var ErrHeld = errors.New("lockd: the lock is held")
 
 // ErrLost tells that a lock could not be kept: it was not renewed in time, or was
-// taken away. It is the cause of the lock's context then. Errors wrap it.
+// taken away. It is the cause of the lock's context then. Errors wrap it. So does the
+// error of a wait that an operator has ended, in which errors.As finds an *Error with Forced.
 var ErrLost = errors.New("lockd: the lock is lost")
 
 // ErrSuperseded is returned when a newer request has taken the place of a Want with Supersede. Do not retry: that
@@ -122,4 +123,10 @@ func codeOf(err error) api.ProblemCode {
 		return e.Code
 	}
 	return ""
+}
+
+// isForcedEnd reports whether an operator has ended a wait.
+func isForcedEnd(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Forced
 }

@@ -68,6 +68,9 @@ func (c *Client) leadOnce(
 	workDone := make(chan struct{})
 	defer close(workDone)
 	l, err := c.acquire(ctx, g, o, []Want{Exclusive(name)}, workDone)
+	if isForcedEnd(err) {
+		return nil // a candidate stays one, as it does when the leadership is taken away
+	}
 	if err != nil {
 		return err
 	}

@@ -31,6 +31,7 @@ type Lock struct {
 	isBatched bool
 
 	ttl    time.Duration
+	scope  lockScope // the parent of ctx
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	// workDone is closed when the function of Lead has returned. It is nil for other locks.
@@ -63,6 +64,8 @@ type Lock struct {
 //
 // An operator who takes a lock away without a lock-delay does not wait for that. The
 // context is done within a third of the TTL then.
+//
+// Pass it to calls that take further locks. The cluster can then report a deadlock.
 func (l *Lock) Context() context.Context { return l.ctx }
 
 // Token returns the fencing token of the lock, which is greater than those of all

@@ -256,6 +256,8 @@ export class LockHeldError extends LockdError {
 /** The lock was taken away or not renewed in time. If the callback threw another error, that is the `cause`. */
 export class LockLostError extends LockdError {
   constructor(message: string, cause?: unknown);
+  /** Whether an operator has ended the wait for the lock, so that the work should not be tried again. */
+  readonly forced: boolean;
 }
 
 /** A newer request with `supersede` has taken the place of this one. A retry would cancel that request. */

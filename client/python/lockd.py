@@ -28,6 +28,7 @@ import base64
 import codecs
 import collections
 import contextlib
+import contextvars
 import errno
 import functools
 import gc
@@ -79,6 +80,7 @@ _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remember
 _SHORT_REQUEST_WAIT = 10
 _COPY_WAIT = 0.1  # see _Wait; if the copy arrives first, it keeps the place until the original does
 _WATCH_WAIT = 10  # a node that hangs can hide a change for this long
+_MAX_HELD_LEASES = 16  # that one request may name
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
 _EXIT_TIMEOUT = 4  # for the release at exit: enough to get past one node that hangs
@@ -144,7 +146,14 @@ class LockHeld(LockdError):
 
 
 class LockLost(LockdError):
-    """The lock was not renewed in time, or was taken away. Others may have it."""
+    """The lock was not renewed in time, or was taken away. Others may have it.
+
+    forced is true if an operator has ended the wait for the lock, so that the work should not be tried again.
+    """
+
+    def __init__(self, text: str, problem: "dict | None" = None, status: int = 0) -> None:
+        super().__init__(text, problem, status)
+        self.forced = bool((problem or {}).get("forced"))
 
 
 class Superseded(LockdError):
@@ -410,6 +419,8 @@ class Client:
                 lock = Lock._take(self, want, on_lost, True)
             except ClientClosed:
                 return
+            except LockLost:  # an operator has ended the wait, but a candidate stays one
+                continue
             try:
                 with lock, terms.timing():
                     _refuse_lazy_result(fn, fn(lock))
@@ -626,6 +637,21 @@ class _WatchedExit:
         return id(instance), id(frame), frame and frame.f_lineno
 
 
+# Weak references to the grants whose with blocks this thread or task has entered. Its waits name their leases, so that
+# the cluster can report deadlocks. A lock outside a block does not count: another thread may be about to release it.
+_blocks = contextvars.ContextVar("lockd blocks", default=())
+
+
+def _grants_of_blocks() -> "list[_Grant]":
+    """Return the grants of the innermost blocks that are still held. A block can end in another context."""
+    grants = [reference() for reference in _blocks.get()]
+    return [g for g in grants if g and g._end_reason is None and g._pid == os.getpid()][-_MAX_HELD_LEASES:]
+
+
+def _enter_block(grant: "_Grant") -> None:
+    _blocks.set(tuple(weakref.ref(g) for g in _grants_of_blocks() + [grant]))
+
+
 class _Turn(NamedTuple):
     """A thread that is in the block of a Lock, or waits to enter it."""
 
@@ -716,6 +742,7 @@ class Lock:
             if grant.lost:
                 grant.release()  # what is left of several locks
                 grant.check()
+            _enter_block(grant)
         except BaseException:  # also KeyboardInterrupt
             self._end_turn(thread)
             raise
@@ -1479,6 +1506,7 @@ class _Message(NamedTuple):
     namespace: str = ""  # that it concerns, or the first of several
     is_from_holder: bool = False  # it may use the connection that waiters leave alone
     needs_new_connection: bool = False
+    held_leases: str = ""  # the ids of those that the caller of a waiting acquire holds
 
 
 class _Call(_Job):
@@ -1668,6 +1696,7 @@ class _Wait(_CallerJob):
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
+        self.held_leases = ",".join(grant._lease.partition(".")[0] for grant in _grants_of_blocks())
         self.acquisition = None
         self.line = None
         self.is_counted = False  # in _Engine.waits
@@ -1709,7 +1738,7 @@ class _Wait(_CallerJob):
         if self.is_interrupted:  # so that a crowd which is cancelled together sends nothing more
             self.finish(self.interruption())
             return
-        self.acquisition = _Acquisition(self.engine, self.want, plan, self.guarded(on_done))
+        self.acquisition = _Acquisition(self.engine, self.want, plan, self.held_leases, self.guarded(on_done))
         self.acquisition.guarded(self.acquisition.start)()
 
     def handle_outcome(self, outcome: "tuple[float, dict] | Exception") -> None:
@@ -1878,11 +1907,13 @@ class _Acquisition(_Job):
     Its result is when the granted request was sent, and the grant.
     """
 
-    def __init__(self, engine: _Engine, want: _Want, plan: _WaitPlan, on_done: "Callable[[Any], object]") -> None:
+    def __init__(
+        self, engine: _Engine, want: _Want, plan: _WaitPlan, held_leases: str, on_done: "Callable[[Any], object]"
+    ) -> None:
         super().__init__(engine, on_done)
         self.want = want
         self.plan = plan
-        self.message = want.message(uuid.uuid4().hex, plan.request_wait)
+        self.message = want.message(uuid.uuid4().hex, plan.request_wait)._replace(held_leases=held_leases)
         self.confirmed_at = _clock()  # until when the key was certainly not superseded
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
         self.open_requests = []  # the oldest first
@@ -1963,7 +1994,7 @@ class _Acquisition(_Job):
         is_misdirected = isinstance(answer, LockdError) and answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)
-        if isinstance(answer, (dict, LockLost)):
+        if isinstance(answer, dict) or isinstance(answer, LockLost) and not answer.forced:
             self.change_key(answer)
         else:
             self.note_error(request, answer, now)
@@ -2587,6 +2618,7 @@ class _Request:
             "Content-Length": len(self.body),
             "Idempotency-Key": self.message.key,
             "Lockd-Cluster": self.client._cluster.expected,
+            "Lockd-Holding": self.message.held_leases,
         }
         lines = ["%s %s HTTP/1.1" % ("POST" if self.body else "GET", self.url.path + self.message.path)]
         lines += ["%s: %s" % header for header in headers.items() if header[1]]

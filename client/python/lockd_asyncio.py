@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_Wait"):
+if not hasattr(lockd, "_enter_block"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -241,6 +241,8 @@ class Client:
             if not self._is_closed:  # it comes from another client that fn uses
                 raise
         except Exception as e:
+            if isinstance(e, LockLost) and e.forced and not block.was_granted:
+                return  # an operator has ended the wait, but a candidate stays one
             if not isinstance(block.error, LockLost):
                 raise
             if not isinstance(e, LockLost):
@@ -291,6 +293,7 @@ class HeldLock(Lock):
 
     async def __aenter__(self) -> HeldLock:
         self.check()
+        lockd._enter_block(self._lock)
         return self
 
     async def __aexit__(self, exc_type: object, error: object, traceback: object) -> None:
@@ -366,6 +369,10 @@ class _Block:
         self._pause = math.inf  # between them
         self._next_cancellation: asyncio.TimerHandle | None = None
 
+    @property
+    def was_granted(self) -> bool:
+        return self._grant is not None
+
     def __enter__(self) -> None:
         raise TypeError('use "async with" for a lock of lockd_asyncio')
 
@@ -379,6 +386,7 @@ class _Block:
         grant = await self._take(lambda: not loop.is_closed(), lambda _: self._call_in_loop(interrupt))
         self._earlier_cancellations = _count_cancellations(self.task)
         self._is_inside = True
+        lockd._enter_block(grant)
         return Lock(grant)
 
     async def acquire(self, on_lost: Callable[[HeldLock], object] | None) -> HeldLock:

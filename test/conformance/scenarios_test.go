@@ -34,6 +34,7 @@ var scenarios = []scenario{
 	{name: "late-grant", run: lateGrant},
 	{name: "forced-release", run: forcedRelease},
 	{name: "forced-release-of-one-lock", run: forcedReleaseOfOneLock},
+	{name: "wait-ended-by-operator", run: waitEndedByOperator},
 	{name: "cancelled-wait", run: cancelledWait},
 	{name: "cancelled-as-granted", run: cancelledAsGranted},
 	{name: "cancelled-behind-proxy", run: cancelledBehindProxy},

@@ -44,6 +44,7 @@ var wrongClients = []wrongClient{
 	{"retries-when-superseded", restartAfter(`"superseded"`), "superseded", "has cancelled its successor"},
 	{"new-key-after-no-response", changeKeyAfterFailure(), "superseded-lost-response", "has cancelled its successor"},
 	{"supersedes-after-late-grant", restartAfter(`"lease"`), "superseding-late-grant", "its successor"},
+	{"ignores-forced", replaceInResponses(`"forced":true`, `"forced":false`), "wait-ended-by-operator", "queued again"},
 	{"no-hold", removeFromRequests(`,"lock_delay":"[^"]*"`), "hold", "a second replica"},
 	{"no-tokens", removeFromRequests(`,"token":\d+`), "release-names-tokens", "names no token"},
 }

@@ -116,12 +116,13 @@ class Acquisition {
     // The lease has to outlast the hold if the process crashes.
     const options = { ttl: `${Math.max(ttlMs, holdMs)}ms`, wait: `${this.plan.requestWaitMs}ms`, owner, metadata };
     const [{ namespace, lock }] = locks;
+    const common = { namespace, key: randomUUID(), heldLeases: this.want.heldLeases };
     if (supersede) { // which multi-locks refuse
       const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/acquire?lock=${encodeURIComponent(lock)}`;
-      return { path, namespace, key: randomUUID(), body: { ...terms, ...options, supersede } };
+      return { ...common, path, body: { ...terms, ...options, supersede } };
     }
     const body = { locks: locks.map((name) => ({ ...name, ...terms })), ...options };
-    return { path: "/v1/multilock/acquire", namespace, key: randomUUID(), body };
+    return { ...common, path: "/v1/multilock/acquire", body };
   }
 
   /** @private */
@@ -252,6 +253,9 @@ class Acquisition {
       this.servedAt = now();
       this.log.latest.delete(failure.node);
       this.confirmedAt = Math.max(this.confirmedAt, Math.min(sentAt + this.plan.requestWaitMs, now()));
+    } else if (failure.problem.forced) {
+      this.giveUp(Object.assign(new LockLostError(`${this.action}: ${failure.detail}`), { forced: true }), true);
+      return;
     } else if (failure.isEnded && this.want.supersede) {
       // Under a new key, the request would cancel the newer ones that wait by now.
       const reason = "the grant ended before it arrived, and newer requests may be waiting";

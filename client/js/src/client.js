@@ -3,6 +3,7 @@
 const { LockHeldError } = require("./errors");
 const { lead } = require("./lead");
 const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
+const { runInScope } = require("./scope");
 const { Session } = require("./session");
 const { readChange, readState } = require("./state");
 
@@ -32,7 +33,9 @@ class Client {
     const [options, callback] = splitArguments(optionsOrCallback, lastArgument);
     // The declarations require a callback that accepts null if the lock may be unavailable.
     const call = /** @type {(lock: Lock | null) => T} */ (callback);
-    return await runWithGrant(this[SESSION], names, options, (grant) => call(grant && grant.toLock()));
+    return await runWithGrant(this[SESSION], names, options, async (grant) => {
+      return grant ? runInScope(grant, () => call(grant.toLock())) : call(null);
+    });
   }
 
   /**

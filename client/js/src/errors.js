@@ -34,6 +34,7 @@ class LockLostError extends LockdError {
   constructor(message, cause) {
     super(message, { code: "lock_lost", cause });
     this.name = "LockLostError";
+    this.forced = false;
   }
 }
 

@@ -13,6 +13,7 @@ const { describeNode } = require("./nodes");
  * @property {number} [retry_after_ms]
  * @property {string} [quota]
  * @property {string} [needs]
+ * @property {boolean} [forced]
  * @property {import("../lockd").Holder[]} [holders]
  * @property {number} [holders_count]
  * @property {number} [closed_for_ms]

@@ -12,6 +12,7 @@ const { FailureLog } = require("./failure");
 /**
  * What one call asks for.
  * @typedef {object} Want
+ * @property {string} [heldLeases] see scope.js
  * @property {string[]} names as the caller wrote them
  * @property {LockName[]} locks
  * @property {import("../lockd").Mode} mode

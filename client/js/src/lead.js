@@ -2,7 +2,8 @@
 
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
-const { LockdError } = require("./errors");
+const { LockdError, LockLostError } = require("./errors");
+const { runInScope } = require("./scope");
 const { isObject } = require("./settings");
 const { link, sleep } = require("./signals");
 
@@ -36,13 +37,14 @@ async function lead(session, name, options, callback, signal) {
       await session.hold(grant, async (held) => {
         const began = now();
         try {
-          await callback(held.toLock());
+          await runInScope(held, () => callback(held.toLock()));
         } finally {
           briefTerms = now() - began < BRIEF_TERM_MS ? briefTerms + 1 : 0;
         }
       }, term);
     } catch (error) {
-      const isLost = grant !== undefined && grant.lost !== null;
+      // A candidate stays one even if an operator has ended its wait.
+      const isLost = grant === undefined ? error instanceof LockLostError && error.forced : grant.lost !== null;
       if (!isLost && !isAbortOf(signal, error)) {
         throw error;
       }

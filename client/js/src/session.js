@@ -16,6 +16,7 @@ const { OutageWarnings } = require("./outage");
 const { acquireInTurn } = require("./queue");
 const { release } = require("./release");
 const { Renewer } = require("./renewer");
+const { heldLeases } = require("./scope");
 const { isSwitchedOn } = require("./settings");
 const { link } = require("./signals");
 const { SupersedeOrder } = require("./supersede");
@@ -124,6 +125,7 @@ class Session {
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
       metadata: metadata && { ...metadata },
+      heldLeases: heldLeases(),
     };
     return supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
   }

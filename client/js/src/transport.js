@@ -19,6 +19,7 @@ const { setPatientTimeout } = require("./timers");
  * @property {string} path with the query
  * @property {object} [body] makes it a POST
  * @property {string} [key] the Idempotency-Key
+ * @property {string} [heldLeases] the ids of those that the caller of an acquire holds
  * @property {string} [namespace] that it concerns, or the first of several
  * @property {boolean} [isFromHolder] whether it may use a reserved connection
  */
@@ -210,6 +211,7 @@ class Transport {
       "Content-Type": request.body ? "application/json" : "",
       "Idempotency-Key": request.key || "",
       "Lockd-Cluster": this.cluster.wanted,
+      "Lockd-Holding": request.heldLeases || "",
     };
     return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== ""));
   }

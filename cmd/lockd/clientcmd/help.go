@@ -28,7 +28,7 @@ metrics and admin. Rules are additive.`
 var runExitStatuses = [][]string{
 	{strconv.Itoa(exitHeld), "the lock is held or closed, or the wait was superseded; --held-exit changes this status"},
 	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
-	{strconv.Itoa(supervisor.StatusExpired), "the lock was lost, or might have been; a running command was stopped"},
+	{strconv.Itoa(supervisor.StatusExpired), "the lock was or might be lost, and the command was stopped; or an operator ended the wait"},
 	{strconv.Itoa(exitRunFailed), "lockd failed, or its arguments are invalid"},
 	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},
 	{strconv.Itoa(exitNotFound), "the command was not found"},

@@ -178,6 +178,7 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	if err := o.nodes.checkClient(c); err != nil {
 		return nil, err
 	}
+	ctx = withInheritedLeases(ctx)
 	if o.latest && len(names) == 1 {
 		return o.lockLatest(ctx, c, names[0], report)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/holding"
 	"lockd/internal/supervisor"
 )
 
@@ -55,6 +56,19 @@ func inheritedRuns() ([]outerRun, error) {
 		runs = append(runs, outerRun{Lease: lease})
 	}
 	return runs, nil
+}
+
+// withInheritedLeases returns a context whose waits name the leases of the runs above this process, so that the
+// cluster can report deadlocks.
+func withInheritedLeases(ctx context.Context) context.Context {
+	runs, _ := inheritedRuns() // lockd run has reported the error, and lockd acquire needs no outer runs
+	var ids []string
+	for _, run := range runs {
+		if lease, err := client.ParseLease(run.Lease); err == nil {
+			ids = append(ids, leaseID(lease))
+		}
+	}
+	return holding.WithInherited(ctx, ids)
 }
 
 // isLeaseOfActiveRun reports whether a lease was inherited from a lockd run whose command may still be running.
