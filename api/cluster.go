@@ -17,6 +17,16 @@ type Cluster struct {
 	Moves   []Move  `json:"moves"`
 	// Insecure: the node that answered accepts other machines without encryption or without access control.
 	Insecure bool `json:"insecure,omitzero"`
+
+	// The following lists can be some seconds old, and lack the nodes that do not report. A caller that may not read
+	// all locks gets only the tables that are full or nearly full, and only the names that it may read.
+
+	// Tables has every table that is full or nearly full, and the fullest one of each name. The fullest comes first.
+	Tables []TableUsage `json:"tables,omitempty"`
+	// LargestNamespaces has up to ten, the largest first.
+	LargestNamespaces []NamespaceSize `json:"largest_namespaces,omitempty"`
+	// OldestHolds has one lock each of up to ten namespaces, the oldest hold first.
+	OldestHolds []OldestHold `json:"oldest_holds,omitempty"`
 }
 
 // ToleratedFailures returns how many more nodes may fail, whichever they are, before a group loses

@@ -36,6 +36,10 @@ func everything(tb testing.TB) *prometheus.Registry {
 	m.AddCertificate("peer", func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddAccessTokens(func() time.Time { return time.Now().Add(time.Hour) })
 	m.AddMemoryMetrics(func() MemorySample { return MemorySample{Budget: 1 << 30, Records: 1 << 20} })
+	m.AddTableUsage(func() []TableSample {
+		return []TableSample{{Table: "locks", Group: 1, Ratio: 0.5}, {Table: "memory", Ratio: 0.25}}
+	})
+	m.AddOldestHolds(func() []HoldSample { return []HoldSample{{Group: 1}, {Group: 1, Namespace: "jobs", Age: time.Hour}} })
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })
 	m.AddDeadlocks(func() int { return 1 })

@@ -30,12 +30,15 @@ type ActivityMonitor struct {
 	mu      sync.Mutex
 	storage api.NodeStorage
 	history activityHistory
+	tables  func() []api.TableUsage
+	// lastReports are those of the last sample.
+	lastReports nodeReports
 }
 
 // NewActivityMonitor returns the monitor of a node, which from now on reports to the monitors of the other nodes.
 // latencies returns those since the start of the process, and must not block.
 func NewActivityMonitor(n *Node, latencies func() metrics.Latencies) *ActivityMonitor {
-	m := &ActivityMonitor{node: n, startedAt: time.Now(), latencies: latencies}
+	m := &ActivityMonitor{node: n, startedAt: time.Now(), latencies: latencies, tables: n.TableUsage}
 	n.core.activity.Store(m)
 	return m
 }
@@ -51,6 +54,7 @@ func (m *ActivityMonitor) Run(ctx context.Context, readStorage func() api.NodeSt
 			reports := m.queryNodes(ctx, t)
 			m.mu.Lock()
 			m.history.add(sumGroups(time.Now(), t.DataGroups, reports), reports)
+			m.lastReports = reports
 			m.mu.Unlock()
 		}
 		if !pause(ctx, nil, activityInterval) {
@@ -114,21 +118,37 @@ func (m *ActivityMonitor) report() *shardpb.NodeReport {
 	m.mu.Lock()
 	storage := m.storage
 	m.mu.Unlock()
-	r := &shardpb.NodeReport{
-		StartedUnixMs: m.startedAt.UnixMilli(), Latencies: m.latencies(),
-		DiskBytes: storage.DiskBytes, DiskFreeBytes: storage.DiskFreeBytes,
-	}
+	r := m.capacityReport()
+	r.StartedUnixMs, r.Latencies = m.startedAt.UnixMilli(), m.latencies()
+	r.DiskBytes, r.DiskFreeBytes = storage.DiskBytes, storage.DiskFreeBytes
 	if at := storage.LastBackupAt; !at.IsZero() {
 		r.LastBackupUnixMs = at.UnixMilli()
 	}
+	return r
+}
+
+// capacityReport returns the part of the report that describes the node's tables and groups.
+func (m *ActivityMonitor) capacityReport() *shardpb.NodeReport {
+	m.mu.Lock()
+	tables := m.tables
+	m.mu.Unlock()
+	r := new(shardpb.NodeReport)
+	for _, u := range tables() {
+		r.Tables = append(r.Tables, &shardpb.TableUsage{Name: u.Table, Group: u.Group, Ratio: u.Ratio})
+	}
 	for _, g := range m.node.GroupSamples() {
 		r.Grants += g.State.GrantCount
-		if g.IsLeading {
-			r.LedGroups = append(r.LedGroups, &shardpb.GroupTotals{
-				Group: g.Group, Term: g.Term,
-				HeldLocks: int64(g.State.HeldLocks), Leases: int64(g.State.Leases), Waiters: int64(g.State.Waiters),
-			})
+		if !g.IsLeading {
+			continue
 		}
+		totals := &shardpb.GroupTotals{
+			Group: g.Group, Term: g.Term,
+			HeldLocks: int64(g.State.HeldLocks), Leases: int64(g.State.Leases), Waiters: int64(g.State.Waiters),
+		}
+		if c := m.node.censusOf(g.Group, g.Term); c != nil {
+			c.addTo(totals)
+		}
+		r.LedGroups = append(r.LedGroups, totals)
 	}
 	return r
 }

@@ -16,19 +16,31 @@ const activitySpan = 10 * time.Minute
 // nodeReports has reports by the id of their node.
 type nodeReports map[uint64]*shardpb.NodeReport
 
-// sumGroups returns a sample without rates. Each group counts once, even if a deposed leader still reports it.
-func sumGroups(now time.Time, groups []*shardpb.Group, reports nodeReports) api.ActivitySample {
-	newest := make(map[uint64]*shardpb.GroupTotals)
+// leaderReport is the report of a group's leader, and the group's part of it.
+type leaderReport struct {
+	report *shardpb.NodeReport
+	totals *shardpb.GroupTotals
+}
+
+// newestLeaders returns one report for each group, even if a deposed leader still reports it.
+func (reports nodeReports) newestLeaders() map[uint64]leaderReport {
+	newest := make(map[uint64]leaderReport)
 	for _, r := range reports {
 		for _, g := range r.LedGroups {
-			if g.Term >= newest[g.Group].GetTerm() {
-				newest[g.Group] = g
+			if g.Term >= newest[g.Group].totals.GetTerm() {
+				newest[g.Group] = leaderReport{r, g}
 			}
 		}
 	}
+	return newest
+}
+
+// sumGroups returns a sample without rates.
+func sumGroups(now time.Time, groups []*shardpb.Group, reports nodeReports) api.ActivitySample {
+	newest := reports.newestLeaders()
 	sample := api.ActivitySample{At: api.Time{Time: now}}
 	for _, g := range groups {
-		totals := newest[g.Group]
+		totals := newest[g.Group].totals
 		if totals == nil {
 			sample.MissingGroups = append(sample.MissingGroups, g.Group)
 			continue

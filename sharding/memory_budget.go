@@ -38,9 +38,31 @@ func (b memoryBudget) logLimit(replicas int) int64 {
 // releases that exceed the part for keys still occupy the room of their locks (R8).
 func (b memoryBudget) groupLimits(records, keys []int64) routing.GroupLimits {
 	return routing.GroupLimits{
-		RecordBytes: groupLimit(b.records(), max(0, sumOf(keys)-b.keys()), records),
+		RecordBytes: groupLimit(b.records(), b.excessOf(keys), records),
 		KeyBytes:    groupLimit(b.keys(), 0, keys),
 	}
+}
+
+func (b memoryBudget) excessOf(keys []int64) int64 { return max(0, sumOf(keys)-b.keys()) }
+
+// usage returns how near the records or the keys are to their part of the budget. It is 1 exactly if groupLimits sets a
+// limit. Events and logs do not count, because a healthy node fills their part and then drops the oldest.
+func (b memoryBudget) usage(records, keys []int64) float64 {
+	return max(roomUsage(b.records(), b.excessOf(keys), records), roomUsage(b.keys(), 0, keys))
+}
+
+// roomUsage compares the bytes in use with those at which the largest group would be limited. The unused shares of
+// small groups count as neither used nor free.
+func roomUsage(room, taken int64, sizes []int64) float64 {
+	if len(sizes) == 0 {
+		return 0
+	}
+	free, _ := unreservedRoom(room, taken, sizes)
+	if free <= 0 {
+		return 1
+	}
+	used := taken + sumOf(sizes)
+	return float64(used) / float64(used+free)
 }
 
 func sumOf(sizes []int64) (sum int64) {
@@ -59,15 +81,21 @@ func groupLimit(room, taken int64, sizes []int64) int64 {
 	if len(sizes) == 0 {
 		return 0
 	}
-	share := max(room/4/int64(len(sizes)), 1)
-	total := taken
-	for _, size := range sizes {
-		total += max(size, share)
-	}
-	if total < room {
+	free, share := unreservedRoom(room, taken, sizes)
+	if free > 0 {
 		return 0
 	}
 	return share
+}
+
+// unreservedRoom returns what one or more groups leave of the room, and the share that is reserved for each.
+func unreservedRoom(room, taken int64, sizes []int64) (free, share int64) {
+	share = max(room/4/int64(len(sizes)), 1)
+	free = room - taken
+	for _, size := range sizes {
+		free -= max(size, share)
+	}
+	return free, share
 }
 
 // feedLimit returns the size to which event feeds of these sizes are trimmed: the largest ones share equally what the

@@ -66,6 +66,8 @@ type Config struct {
 
 	// MemoryBytes is the budget for the records, events and cached logs of all replicas here; 0 means none.
 	MemoryBytes int64
+	// MetricsNamespaces are those that HoldSamples reports separately.
+	MetricsNamespaces []string
 
 	Quotas          routing.Quotas
 	Heartbeat       time.Duration // as in consensus.Config
@@ -112,6 +114,7 @@ type Node struct {
 	dataFormat        uint64 // format of the stored data; only the goroutine of followTopology uses it
 	catchUpGoals      catchUpGoals
 	certificateKeeper *certificateKeeper
+	censuses          atomic.Pointer[groupCensuses]
 	stop              context.CancelFunc
 	backgroundWork    sync.WaitGroup
 	signalStopping    func()
@@ -231,6 +234,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		n.backgroundWork.Go(func() { n.keepCertificate(ctx) })
 	}
 	n.backgroundWork.Go(func() { n.keepMemoryBudget(ctx) })
+	n.backgroundWork.Go(func() { n.takeCensuses(ctx) })
 	n.backgroundWork.Go(func() { n.collectGoals(ctx) })
 	return n, nil
 }

@@ -71,6 +71,7 @@ func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *Pr
 	s.State.SetRecordBudget(c.EntryBudget)
 	s.State.SetLaneBudget(c.LaneBudget)
 	s.Metrics.LatestStats.Store(&lease.Stats{})
+	s.Metrics.LatestUsage.Store(&lease.Usage{})
 	return s
 }
 
@@ -160,9 +161,7 @@ func (s *Shard) StopLeading() {
 func (s *Shard) CollectProposals(now, resumed time.Duration) (proposals []consensus.Proposal, wake time.Duration) {
 	if s.Metrics.statsOutdated {
 		s.Metrics.statsOutdated = false
-		stats := s.State.Stats()
-		s.Metrics.LatestStats.Store(&stats)
-		s.Metrics.LastToken.Store(s.State.Counter())
+		s.publishStats()
 	}
 	if s.leader == nil {
 		return nil, 0

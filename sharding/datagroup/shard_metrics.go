@@ -12,6 +12,7 @@ import (
 // Metrics are the metrics of a shard. Other goroutines read the atomic fields.
 type Metrics struct {
 	LatestStats   atomic.Pointer[lease.Stats] // after the last entries
+	LatestUsage   atomic.Pointer[lease.Usage] // likewise, under this node's quota
 	LastToken     atomic.Uint64
 	grantCount    atomic.Uint64 // while this replica led
 	expiryCount   atomic.Uint64 // of locks, while this replica led
@@ -40,6 +41,17 @@ func (c *Metrics) SampleState(now time.Duration, today time.Time) metrics.DataGr
 		CommitCount: c.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Load(), AbortCount: c.decisionCounts[leasepb.Verdict_VERDICT_ABORT].Load(),
 		RestartCount: c.decisionCounts[leasepb.Verdict_VERDICT_RESTART].Load(), StatusQueries: c.statusQueries.Load(),
 	}
+}
+
+// publishStats lets other goroutines read the totals of the state. One allocation serves both values.
+func (s *Shard) publishStats() {
+	latest := &struct {
+		stats lease.Stats
+		usage lease.Usage
+	}{s.State.Stats(), s.State.Usage(s.requests.Quotas.GroupBytes)}
+	s.Metrics.LatestStats.Store(&latest.stats)
+	s.Metrics.LatestUsage.Store(&latest.usage)
+	s.Metrics.LastToken.Store(s.State.Counter())
 }
 
 func (s *Shard) countEvents(events []lease.Event) {

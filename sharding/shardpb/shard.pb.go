@@ -1376,6 +1376,7 @@ type NodeReport struct {
 	DiskBytes        uint64                 `protobuf:"varint,5,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // 0: unknown
 	DiskFreeBytes    uint64                 `protobuf:"varint,6,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
 	LastBackupUnixMs int64                  `protobuf:"varint,7,opt,name=last_backup_unix_ms,json=lastBackupUnixMs,proto3" json:"last_backup_unix_ms,omitempty"` // 0: none
+	Tables           []*TableUsage          `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty"`                                                  // of the node and of all its replicas
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1459,21 +1460,92 @@ func (x *NodeReport) GetLastBackupUnixMs() int64 {
 	return 0
 }
 
-// GroupTotals counts the records of a group at its leader.
-type GroupTotals struct {
+func (x *NodeReport) GetTables() []*TableUsage {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+// TableUsage is an api.TableUsage of the reporting node.
+type TableUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
-	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	HeldLocks     int64                  `protobuf:"varint,3,opt,name=held_locks,json=heldLocks,proto3" json:"held_locks,omitempty"`
-	Leases        int64                  `protobuf:"varint,4,opt,name=leases,proto3" json:"leases,omitempty"`
-	Waiters       int64                  `protobuf:"varint,5,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Group         uint64                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"` // 0: a table of the node
+	Ratio         float64                `protobuf:"fixed64,3,opt,name=ratio,proto3" json:"ratio,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *TableUsage) Reset() {
+	*x = TableUsage{}
+	mi := &file_shard_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TableUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TableUsage) ProtoMessage() {}
+
+func (x *TableUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TableUsage.ProtoReflect.Descriptor instead.
+func (*TableUsage) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TableUsage) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TableUsage) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *TableUsage) GetRatio() float64 {
+	if x != nil {
+		return x.Ratio
+	}
+	return 0
+}
+
+// GroupTotals counts the records of a group at its leader.
+type GroupTotals struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Group     uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Term      uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	HeldLocks int64                  `protobuf:"varint,3,opt,name=held_locks,json=heldLocks,proto3" json:"held_locks,omitempty"`
+	Leases    int64                  `protobuf:"varint,4,opt,name=leases,proto3" json:"leases,omitempty"`
+	Waiters   int64                  `protobuf:"varint,5,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// These are empty until the leader has taken its first census.
+	LargestNamespaces []*NamespaceSummary `protobuf:"bytes,6,rep,name=largest_namespaces,json=largestNamespaces,proto3" json:"largest_namespaces,omitempty"`
+	OldestHolds       []*NamespaceSummary `protobuf:"bytes,7,rep,name=oldest_holds,json=oldestHolds,proto3" json:"oldest_holds,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1557,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[9]
+	mi := &file_shard_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1570,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{9}
+	return file_shard_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GroupTotals) GetGroup() uint64 {
@@ -1536,6 +1608,105 @@ func (x *GroupTotals) GetWaiters() int64 {
 	return 0
 }
 
+func (x *GroupTotals) GetLargestNamespaces() []*NamespaceSummary {
+	if x != nil {
+		return x.LargestNamespaces
+	}
+	return nil
+}
+
+func (x *GroupTotals) GetOldestHolds() []*NamespaceSummary {
+	if x != nil {
+		return x.OldestHolds
+	}
+	return nil
+}
+
+// NamespaceSummary is a lease.NamespaceSummary.
+type NamespaceSummary struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Name              string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Leases            int64                  `protobuf:"varint,2,opt,name=leases,proto3" json:"leases,omitempty"`
+	Locks             int64                  `protobuf:"varint,3,opt,name=locks,proto3" json:"locks,omitempty"`
+	Bytes             int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	OldestLock        string                 `protobuf:"bytes,5,opt,name=oldest_lock,json=oldestLock,proto3" json:"oldest_lock,omitempty"`
+	OldestGrantUnixMs int64                  `protobuf:"varint,6,opt,name=oldest_grant_unix_ms,json=oldestGrantUnixMs,proto3" json:"oldest_grant_unix_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *NamespaceSummary) Reset() {
+	*x = NamespaceSummary{}
+	mi := &file_shard_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceSummary) ProtoMessage() {}
+
+func (x *NamespaceSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceSummary.ProtoReflect.Descriptor instead.
+func (*NamespaceSummary) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *NamespaceSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NamespaceSummary) GetLeases() int64 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+func (x *NamespaceSummary) GetLocks() int64 {
+	if x != nil {
+		return x.Locks
+	}
+	return 0
+}
+
+func (x *NamespaceSummary) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *NamespaceSummary) GetOldestLock() string {
+	if x != nil {
+		return x.OldestLock
+	}
+	return ""
+}
+
+func (x *NamespaceSummary) GetOldestGrantUnixMs() int64 {
+	if x != nil {
+		return x.OldestGrantUnixMs
+	}
+	return 0
+}
+
 // TokenUses says when a node last accepted each access token. It is never stored.
 type TokenUses struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1547,7 +1718,7 @@ type TokenUses struct {
 
 func (x *TokenUses) Reset() {
 	*x = TokenUses{}
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1730,7 @@ func (x *TokenUses) String() string {
 func (*TokenUses) ProtoMessage() {}
 
 func (x *TokenUses) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[10]
+	mi := &file_shard_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1743,7 @@ func (x *TokenUses) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUses.ProtoReflect.Descriptor instead.
 func (*TokenUses) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{10}
+	return file_shard_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TokenUses) GetSinceUnixMs() int64 {
@@ -1607,7 +1778,7 @@ type LockQuery struct {
 
 func (x *LockQuery) Reset() {
 	*x = LockQuery{}
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1790,7 @@ func (x *LockQuery) String() string {
 func (*LockQuery) ProtoMessage() {}
 
 func (x *LockQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[11]
+	mi := &file_shard_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1803,7 @@ func (x *LockQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockQuery.ProtoReflect.Descriptor instead.
 func (*LockQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{11}
+	return file_shard_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LockQuery) GetNamespace() string {
@@ -1697,7 +1868,7 @@ type EventsQuery struct {
 
 func (x *EventsQuery) Reset() {
 	*x = EventsQuery{}
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +1880,7 @@ func (x *EventsQuery) String() string {
 func (*EventsQuery) ProtoMessage() {}
 
 func (x *EventsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[12]
+	mi := &file_shard_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +1893,7 @@ func (x *EventsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsQuery.ProtoReflect.Descriptor instead.
 func (*EventsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{12}
+	return file_shard_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EventsQuery) GetNamespace() string {
@@ -1755,7 +1926,7 @@ type LeaseQuery struct {
 
 func (x *LeaseQuery) Reset() {
 	*x = LeaseQuery{}
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1938,7 @@ func (x *LeaseQuery) String() string {
 func (*LeaseQuery) ProtoMessage() {}
 
 func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[13]
+	mi := &file_shard_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1951,7 @@ func (x *LeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseQuery.ProtoReflect.Descriptor instead.
 func (*LeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{13}
+	return file_shard_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeaseQuery) GetLease() []byte {
@@ -1801,7 +1972,7 @@ type ChangeTTL struct {
 
 func (x *ChangeTTL) Reset() {
 	*x = ChangeTTL{}
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1984,7 @@ func (x *ChangeTTL) String() string {
 func (*ChangeTTL) ProtoMessage() {}
 
 func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[14]
+	mi := &file_shard_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1997,7 @@ func (x *ChangeTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeTTL.ProtoReflect.Descriptor instead.
 func (*ChangeTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{14}
+	return file_shard_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChangeTTL) GetLease() []byte {
@@ -1857,7 +2028,7 @@ type LocksQuery struct {
 
 func (x *LocksQuery) Reset() {
 	*x = LocksQuery{}
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1869,7 +2040,7 @@ func (x *LocksQuery) String() string {
 func (*LocksQuery) ProtoMessage() {}
 
 func (x *LocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[15]
+	mi := &file_shard_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1882,7 +2053,7 @@ func (x *LocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksQuery.ProtoReflect.Descriptor instead.
 func (*LocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{15}
+	return file_shard_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LocksQuery) GetNamespace() string {
@@ -1943,7 +2114,7 @@ type LeasesQuery struct {
 
 func (x *LeasesQuery) Reset() {
 	*x = LeasesQuery{}
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2126,7 @@ func (x *LeasesQuery) String() string {
 func (*LeasesQuery) ProtoMessage() {}
 
 func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[16]
+	mi := &file_shard_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2139,7 @@ func (x *LeasesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesQuery.ProtoReflect.Descriptor instead.
 func (*LeasesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{16}
+	return file_shard_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LeasesQuery) GetNamespace() string {
@@ -2024,7 +2195,7 @@ type LockPattern struct {
 
 func (x *LockPattern) Reset() {
 	*x = LockPattern{}
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2207,7 @@ func (x *LockPattern) String() string {
 func (*LockPattern) ProtoMessage() {}
 
 func (x *LockPattern) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[17]
+	mi := &file_shard_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2220,7 @@ func (x *LockPattern) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockPattern.ProtoReflect.Descriptor instead.
 func (*LockPattern) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{17}
+	return file_shard_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LockPattern) GetNamespace() string {
@@ -2079,7 +2250,7 @@ type TransactionQuery struct {
 
 func (x *TransactionQuery) Reset() {
 	*x = TransactionQuery{}
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2262,7 @@ func (x *TransactionQuery) String() string {
 func (*TransactionQuery) ProtoMessage() {}
 
 func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[18]
+	mi := &file_shard_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2275,7 @@ func (x *TransactionQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionQuery.ProtoReflect.Descriptor instead.
 func (*TransactionQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{18}
+	return file_shard_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TransactionQuery) GetHome() uint64 {
@@ -2139,7 +2310,7 @@ type RemoteLeaseQuery struct {
 
 func (x *RemoteLeaseQuery) Reset() {
 	*x = RemoteLeaseQuery{}
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2322,7 @@ func (x *RemoteLeaseQuery) String() string {
 func (*RemoteLeaseQuery) ProtoMessage() {}
 
 func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[19]
+	mi := &file_shard_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2335,7 @@ func (x *RemoteLeaseQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseQuery.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{19}
+	return file_shard_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoteLeaseQuery) GetLease() []byte {
@@ -2190,7 +2361,7 @@ type TransactionsQuery struct {
 
 func (x *TransactionsQuery) Reset() {
 	*x = TransactionsQuery{}
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2373,7 @@ func (x *TransactionsQuery) String() string {
 func (*TransactionsQuery) ProtoMessage() {}
 
 func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[20]
+	mi := &file_shard_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2386,7 @@ func (x *TransactionsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionsQuery.ProtoReflect.Descriptor instead.
 func (*TransactionsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{20}
+	return file_shard_proto_rawDescGZIP(), []int{22}
 }
 
 // WaitsQuery requests the longest waits of a group, each as a lock with one waiter.
@@ -2230,7 +2401,7 @@ type WaitsQuery struct {
 
 func (x *WaitsQuery) Reset() {
 	*x = WaitsQuery{}
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2242,7 +2413,7 @@ func (x *WaitsQuery) String() string {
 func (*WaitsQuery) ProtoMessage() {}
 
 func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[21]
+	mi := &file_shard_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2255,7 +2426,7 @@ func (x *WaitsQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitsQuery.ProtoReflect.Descriptor instead.
 func (*WaitsQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{21}
+	return file_shard_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WaitsQuery) GetLimit() int64 {
@@ -2281,7 +2452,7 @@ type DeadlocksQuery struct {
 
 func (x *DeadlocksQuery) Reset() {
 	*x = DeadlocksQuery{}
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2464,7 @@ func (x *DeadlocksQuery) String() string {
 func (*DeadlocksQuery) ProtoMessage() {}
 
 func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[22]
+	mi := &file_shard_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2477,7 @@ func (x *DeadlocksQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlocksQuery.ProtoReflect.Descriptor instead.
 func (*DeadlocksQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{22}
+	return file_shard_proto_rawDescGZIP(), []int{24}
 }
 
 type NamespacesQuery struct {
@@ -2319,7 +2490,7 @@ type NamespacesQuery struct {
 
 func (x *NamespacesQuery) Reset() {
 	*x = NamespacesQuery{}
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2502,7 @@ func (x *NamespacesQuery) String() string {
 func (*NamespacesQuery) ProtoMessage() {}
 
 func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[23]
+	mi := &file_shard_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2515,7 @@ func (x *NamespacesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespacesQuery.ProtoReflect.Descriptor instead.
 func (*NamespacesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{23}
+	return file_shard_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NamespacesQuery) GetAfter() string {
@@ -2389,7 +2560,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2572,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[24]
+	mi := &file_shard_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2585,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{24}
+	return file_shard_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Answer) GetIs() isAnswer_Is {
@@ -2695,7 +2866,7 @@ type Events struct {
 
 func (x *Events) Reset() {
 	*x = Events{}
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +2878,7 @@ func (x *Events) String() string {
 func (*Events) ProtoMessage() {}
 
 func (x *Events) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[25]
+	mi := &file_shard_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +2891,7 @@ func (x *Events) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Events.ProtoReflect.Descriptor instead.
 func (*Events) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{25}
+	return file_shard_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Events) GetEvents() []*leasepb.Event {
@@ -2756,7 +2927,7 @@ type TransactionOutcome struct {
 
 func (x *TransactionOutcome) Reset() {
 	*x = TransactionOutcome{}
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2768,7 +2939,7 @@ func (x *TransactionOutcome) String() string {
 func (*TransactionOutcome) ProtoMessage() {}
 
 func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[26]
+	mi := &file_shard_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2781,7 +2952,7 @@ func (x *TransactionOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionOutcome.ProtoReflect.Descriptor instead.
 func (*TransactionOutcome) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{26}
+	return file_shard_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TransactionOutcome) GetOutcome() Outcome {
@@ -2825,7 +2996,7 @@ type InFlight struct {
 
 func (x *InFlight) Reset() {
 	*x = InFlight{}
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +3008,7 @@ func (x *InFlight) String() string {
 func (*InFlight) ProtoMessage() {}
 
 func (x *InFlight) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[27]
+	mi := &file_shard_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +3021,7 @@ func (x *InFlight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlight.ProtoReflect.Descriptor instead.
 func (*InFlight) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{27}
+	return file_shard_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *InFlight) GetTransactions() []*InFlightTransaction {
@@ -2890,7 +3061,7 @@ type InFlightTransaction struct {
 
 func (x *InFlightTransaction) Reset() {
 	*x = InFlightTransaction{}
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +3073,7 @@ func (x *InFlightTransaction) String() string {
 func (*InFlightTransaction) ProtoMessage() {}
 
 func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[28]
+	mi := &file_shard_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +3086,7 @@ func (x *InFlightTransaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InFlightTransaction.ProtoReflect.Descriptor instead.
 func (*InFlightTransaction) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{28}
+	return file_shard_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *InFlightTransaction) GetHome() uint64 {
@@ -2988,7 +3159,7 @@ type InDoubt struct {
 
 func (x *InDoubt) Reset() {
 	*x = InDoubt{}
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3000,7 +3171,7 @@ func (x *InDoubt) String() string {
 func (*InDoubt) ProtoMessage() {}
 
 func (x *InDoubt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[29]
+	mi := &file_shard_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3013,7 +3184,7 @@ func (x *InDoubt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InDoubt.ProtoReflect.Descriptor instead.
 func (*InDoubt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{29}
+	return file_shard_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *InDoubt) GetHome() uint64 {
@@ -3070,7 +3241,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3082,7 +3253,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[30]
+	mi := &file_shard_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3095,7 +3266,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{30}
+	return file_shard_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Refusal) GetReason() RefusalReason {
@@ -3129,7 +3300,7 @@ type Renewals struct {
 
 func (x *Renewals) Reset() {
 	*x = Renewals{}
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3312,7 @@ func (x *Renewals) String() string {
 func (*Renewals) ProtoMessage() {}
 
 func (x *Renewals) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[31]
+	mi := &file_shard_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3325,7 @@ func (x *Renewals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewals.ProtoReflect.Descriptor instead.
 func (*Renewals) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{31}
+	return file_shard_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Renewals) GetRenewals() []*Renewal {
@@ -3178,7 +3349,7 @@ type Renewal struct {
 
 func (x *Renewal) Reset() {
 	*x = Renewal{}
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3190,7 +3361,7 @@ func (x *Renewal) String() string {
 func (*Renewal) ProtoMessage() {}
 
 func (x *Renewal) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[32]
+	mi := &file_shard_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3203,7 +3374,7 @@ func (x *Renewal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewal.ProtoReflect.Descriptor instead.
 func (*Renewal) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{32}
+	return file_shard_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Renewal) GetOutcome() Renewed {
@@ -3260,7 +3431,7 @@ type Page struct {
 
 func (x *Page) Reset() {
 	*x = Page{}
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3443,7 @@ func (x *Page) String() string {
 func (*Page) ProtoMessage() {}
 
 func (x *Page) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[33]
+	mi := &file_shard_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3456,7 @@ func (x *Page) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Page.ProtoReflect.Descriptor instead.
 func (*Page) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{33}
+	return file_shard_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Page) GetLocks() []*leasepb.LockView {
@@ -3346,7 +3517,7 @@ type Deadlocks struct {
 
 func (x *Deadlocks) Reset() {
 	*x = Deadlocks{}
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3358,7 +3529,7 @@ func (x *Deadlocks) String() string {
 func (*Deadlocks) ProtoMessage() {}
 
 func (x *Deadlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[34]
+	mi := &file_shard_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3371,7 +3542,7 @@ func (x *Deadlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlocks.ProtoReflect.Descriptor instead.
 func (*Deadlocks) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{34}
+	return file_shard_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Deadlocks) GetDeadlocks() []*Deadlock {
@@ -3391,7 +3562,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3403,7 +3574,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[35]
+	mi := &file_shard_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3416,7 +3587,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{35}
+	return file_shard_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Deadlock) GetLeases() []*DeadlockedLease {
@@ -3443,7 +3614,7 @@ type DeadlockedLease struct {
 
 func (x *DeadlockedLease) Reset() {
 	*x = DeadlockedLease{}
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3455,7 +3626,7 @@ func (x *DeadlockedLease) String() string {
 func (*DeadlockedLease) ProtoMessage() {}
 
 func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[36]
+	mi := &file_shard_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3468,7 +3639,7 @@ func (x *DeadlockedLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockedLease.ProtoReflect.Descriptor instead.
 func (*DeadlockedLease) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{36}
+	return file_shard_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeadlockedLease) GetLease() []byte {
@@ -3547,7 +3718,7 @@ type SystemCommand struct {
 
 func (x *SystemCommand) Reset() {
 	*x = SystemCommand{}
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3730,7 @@ func (x *SystemCommand) String() string {
 func (*SystemCommand) ProtoMessage() {}
 
 func (x *SystemCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[37]
+	mi := &file_shard_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3743,7 @@ func (x *SystemCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemCommand.ProtoReflect.Descriptor instead.
 func (*SystemCommand) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{37}
+	return file_shard_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SystemCommand) GetOp() isSystemCommand_Op {
@@ -3905,7 +4076,7 @@ type SystemKey struct {
 
 func (x *SystemKey) Reset() {
 	*x = SystemKey{}
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4088,7 @@ func (x *SystemKey) String() string {
 func (*SystemKey) ProtoMessage() {}
 
 func (x *SystemKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[38]
+	mi := &file_shard_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4101,7 @@ func (x *SystemKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemKey.ProtoReflect.Descriptor instead.
 func (*SystemKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{38}
+	return file_shard_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SystemKey) GetHash() []byte {
@@ -3977,7 +4148,7 @@ type IdempotencyRecord struct {
 
 func (x *IdempotencyRecord) Reset() {
 	*x = IdempotencyRecord{}
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4160,7 @@ func (x *IdempotencyRecord) String() string {
 func (*IdempotencyRecord) ProtoMessage() {}
 
 func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[39]
+	mi := &file_shard_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4173,7 @@ func (x *IdempotencyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyRecord.ProtoReflect.Descriptor instead.
 func (*IdempotencyRecord) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{39}
+	return file_shard_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *IdempotencyRecord) GetHash() []byte {
@@ -4066,7 +4237,7 @@ type FirstAttempt struct {
 
 func (x *FirstAttempt) Reset() {
 	*x = FirstAttempt{}
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4078,7 +4249,7 @@ func (x *FirstAttempt) String() string {
 func (*FirstAttempt) ProtoMessage() {}
 
 func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[40]
+	mi := &file_shard_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4091,7 +4262,7 @@ func (x *FirstAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FirstAttempt.ProtoReflect.Descriptor instead.
 func (*FirstAttempt) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{40}
+	return file_shard_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FirstAttempt) GetSeed() []byte {
@@ -4139,7 +4310,7 @@ type Bootstrap struct {
 
 func (x *Bootstrap) Reset() {
 	*x = Bootstrap{}
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4322,7 @@ func (x *Bootstrap) String() string {
 func (*Bootstrap) ProtoMessage() {}
 
 func (x *Bootstrap) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[41]
+	mi := &file_shard_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4335,7 @@ func (x *Bootstrap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bootstrap.ProtoReflect.Descriptor instead.
 func (*Bootstrap) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{41}
+	return file_shard_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Bootstrap) GetCluster() string {
@@ -4273,7 +4444,7 @@ type GrantPause struct {
 
 func (x *GrantPause) Reset() {
 	*x = GrantPause{}
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4285,7 +4456,7 @@ func (x *GrantPause) String() string {
 func (*GrantPause) ProtoMessage() {}
 
 func (x *GrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[42]
+	mi := &file_shard_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4298,7 +4469,7 @@ func (x *GrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantPause.ProtoReflect.Descriptor instead.
 func (*GrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{42}
+	return file_shard_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GrantPause) GetNumber() uint64 {
@@ -4349,7 +4520,7 @@ type ShortenGrantPause struct {
 
 func (x *ShortenGrantPause) Reset() {
 	*x = ShortenGrantPause{}
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4532,7 @@ func (x *ShortenGrantPause) String() string {
 func (*ShortenGrantPause) ProtoMessage() {}
 
 func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[43]
+	mi := &file_shard_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4545,7 @@ func (x *ShortenGrantPause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShortenGrantPause.ProtoReflect.Descriptor instead.
 func (*ShortenGrantPause) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{43}
+	return file_shard_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShortenGrantPause) GetNumber() uint64 {
@@ -4410,7 +4581,7 @@ type RaiseLongestTTL struct {
 
 func (x *RaiseLongestTTL) Reset() {
 	*x = RaiseLongestTTL{}
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4422,7 +4593,7 @@ func (x *RaiseLongestTTL) String() string {
 func (*RaiseLongestTTL) ProtoMessage() {}
 
 func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[44]
+	mi := &file_shard_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4606,7 @@ func (x *RaiseLongestTTL) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLongestTTL.ProtoReflect.Descriptor instead.
 func (*RaiseLongestTTL) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{44}
+	return file_shard_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RaiseLongestTTL) GetTtlMs() int64 {
@@ -4468,7 +4639,7 @@ type LeaseKey struct {
 
 func (x *LeaseKey) Reset() {
 	*x = LeaseKey{}
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4480,7 +4651,7 @@ func (x *LeaseKey) String() string {
 func (*LeaseKey) ProtoMessage() {}
 
 func (x *LeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[45]
+	mi := &file_shard_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4493,7 +4664,7 @@ func (x *LeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseKey.ProtoReflect.Descriptor instead.
 func (*LeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{45}
+	return file_shard_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LeaseKey) GetNumber() uint64 {
@@ -4543,7 +4714,7 @@ type CheckpointCountdowns struct {
 
 func (x *CheckpointCountdowns) Reset() {
 	*x = CheckpointCountdowns{}
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4726,7 @@ func (x *CheckpointCountdowns) String() string {
 func (*CheckpointCountdowns) ProtoMessage() {}
 
 func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[46]
+	mi := &file_shard_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4739,7 @@ func (x *CheckpointCountdowns) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointCountdowns.ProtoReflect.Descriptor instead.
 func (*CheckpointCountdowns) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{46}
+	return file_shard_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CheckpointCountdowns) GetLeaseKeys() []*LeaseKey {
@@ -4600,7 +4771,7 @@ type RotateLeaseKey struct {
 
 func (x *RotateLeaseKey) Reset() {
 	*x = RotateLeaseKey{}
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4612,7 +4783,7 @@ func (x *RotateLeaseKey) String() string {
 func (*RotateLeaseKey) ProtoMessage() {}
 
 func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[47]
+	mi := &file_shard_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +4796,7 @@ func (x *RotateLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateLeaseKey.ProtoReflect.Descriptor instead.
 func (*RotateLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{47}
+	return file_shard_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RotateLeaseKey) GetNumber() uint64 {
@@ -4666,7 +4837,7 @@ type ForgetLeaseKey struct {
 
 func (x *ForgetLeaseKey) Reset() {
 	*x = ForgetLeaseKey{}
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4678,7 +4849,7 @@ func (x *ForgetLeaseKey) String() string {
 func (*ForgetLeaseKey) ProtoMessage() {}
 
 func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[48]
+	mi := &file_shard_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4691,7 +4862,7 @@ func (x *ForgetLeaseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLeaseKey.ProtoReflect.Descriptor instead.
 func (*ForgetLeaseKey) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{48}
+	return file_shard_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ForgetLeaseKey) GetNumber() uint64 {
@@ -4714,7 +4885,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +4897,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[49]
+	mi := &file_shard_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4910,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{49}
+	return file_shard_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Access) GetSecured() bool {
@@ -4784,7 +4955,7 @@ type AccessToken struct {
 
 func (x *AccessToken) Reset() {
 	*x = AccessToken{}
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +4967,7 @@ func (x *AccessToken) String() string {
 func (*AccessToken) ProtoMessage() {}
 
 func (x *AccessToken) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[50]
+	mi := &file_shard_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +4980,7 @@ func (x *AccessToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessToken.ProtoReflect.Descriptor instead.
 func (*AccessToken) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{50}
+	return file_shard_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AccessToken) GetId() string {
@@ -4869,7 +5040,7 @@ type AccessIssuer struct {
 
 func (x *AccessIssuer) Reset() {
 	*x = AccessIssuer{}
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5052,7 @@ func (x *AccessIssuer) String() string {
 func (*AccessIssuer) ProtoMessage() {}
 
 func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[51]
+	mi := &file_shard_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5065,7 @@ func (x *AccessIssuer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessIssuer.ProtoReflect.Descriptor instead.
 func (*AccessIssuer) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{51}
+	return file_shard_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AccessIssuer) GetName() string {
@@ -4950,7 +5121,7 @@ type AccessGrant struct {
 
 func (x *AccessGrant) Reset() {
 	*x = AccessGrant{}
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4962,7 +5133,7 @@ func (x *AccessGrant) String() string {
 func (*AccessGrant) ProtoMessage() {}
 
 func (x *AccessGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[52]
+	mi := &file_shard_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4975,7 +5146,7 @@ func (x *AccessGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessGrant.ProtoReflect.Descriptor instead.
 func (*AccessGrant) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{52}
+	return file_shard_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessGrant) GetName() string {
@@ -5012,7 +5183,7 @@ type ChangeAccess struct {
 
 func (x *ChangeAccess) Reset() {
 	*x = ChangeAccess{}
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5195,7 @@ func (x *ChangeAccess) String() string {
 func (*ChangeAccess) ProtoMessage() {}
 
 func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[53]
+	mi := &file_shard_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5208,7 @@ func (x *ChangeAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeAccess.ProtoReflect.Descriptor instead.
 func (*ChangeAccess) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{53}
+	return file_shard_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ChangeAccess) GetToken() *AccessToken {
@@ -5121,7 +5292,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5133,7 +5304,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[54]
+	mi := &file_shard_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5146,7 +5317,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{54}
+	return file_shard_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Authority) GetKeyHash() []byte {
@@ -5177,7 +5348,7 @@ type Invitation struct {
 
 func (x *Invitation) Reset() {
 	*x = Invitation{}
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5189,7 +5360,7 @@ func (x *Invitation) String() string {
 func (*Invitation) ProtoMessage() {}
 
 func (x *Invitation) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[55]
+	mi := &file_shard_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5202,7 +5373,7 @@ func (x *Invitation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invitation.ProtoReflect.Descriptor instead.
 func (*Invitation) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{55}
+	return file_shard_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Invitation) GetHash() []byte {
@@ -5253,7 +5424,7 @@ type InvitationMaker struct {
 
 func (x *InvitationMaker) Reset() {
 	*x = InvitationMaker{}
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5265,7 +5436,7 @@ func (x *InvitationMaker) String() string {
 func (*InvitationMaker) ProtoMessage() {}
 
 func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[56]
+	mi := &file_shard_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5278,7 +5449,7 @@ func (x *InvitationMaker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvitationMaker.ProtoReflect.Descriptor instead.
 func (*InvitationMaker) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{56}
+	return file_shard_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *InvitationMaker) GetName() string {
@@ -5333,7 +5504,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5516,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[57]
+	mi := &file_shard_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5529,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{57}
+	return file_shard_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Group) GetGroup() uint64 {
@@ -5446,7 +5617,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5458,7 +5629,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[58]
+	mi := &file_shard_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5471,7 +5642,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{58}
+	return file_shard_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Node) GetId() uint64 {
@@ -5579,7 +5750,7 @@ type AddNode struct {
 
 func (x *AddNode) Reset() {
 	*x = AddNode{}
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5762,7 @@ func (x *AddNode) String() string {
 func (*AddNode) ProtoMessage() {}
 
 func (x *AddNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[59]
+	mi := &file_shard_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5775,7 @@ func (x *AddNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNode.ProtoReflect.Descriptor instead.
 func (*AddNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{59}
+	return file_shard_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AddNode) GetNode() *Node {
@@ -5648,7 +5819,7 @@ type PlaceReplica struct {
 
 func (x *PlaceReplica) Reset() {
 	*x = PlaceReplica{}
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5660,7 +5831,7 @@ func (x *PlaceReplica) String() string {
 func (*PlaceReplica) ProtoMessage() {}
 
 func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[60]
+	mi := &file_shard_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5673,7 +5844,7 @@ func (x *PlaceReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceReplica.ProtoReflect.Descriptor instead.
 func (*PlaceReplica) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{60}
+	return file_shard_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PlaceReplica) GetGroup() uint64 {
@@ -5709,7 +5880,7 @@ type PinLeader struct {
 
 func (x *PinLeader) Reset() {
 	*x = PinLeader{}
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5721,7 +5892,7 @@ func (x *PinLeader) String() string {
 func (*PinLeader) ProtoMessage() {}
 
 func (x *PinLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[61]
+	mi := &file_shard_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5734,7 +5905,7 @@ func (x *PinLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinLeader.ProtoReflect.Descriptor instead.
 func (*PinLeader) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{61}
+	return file_shard_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PinLeader) GetGroup() uint64 {
@@ -5762,7 +5933,7 @@ type LeaderPin struct {
 
 func (x *LeaderPin) Reset() {
 	*x = LeaderPin{}
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +5945,7 @@ func (x *LeaderPin) String() string {
 func (*LeaderPin) ProtoMessage() {}
 
 func (x *LeaderPin) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[62]
+	mi := &file_shard_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +5958,7 @@ func (x *LeaderPin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderPin.ProtoReflect.Descriptor instead.
 func (*LeaderPin) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{62}
+	return file_shard_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *LeaderPin) GetGroup() uint64 {
@@ -5822,7 +5993,7 @@ type RetireNode struct {
 
 func (x *RetireNode) Reset() {
 	*x = RetireNode{}
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +6005,7 @@ func (x *RetireNode) String() string {
 func (*RetireNode) ProtoMessage() {}
 
 func (x *RetireNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[63]
+	mi := &file_shard_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +6018,7 @@ func (x *RetireNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetireNode.ProtoReflect.Descriptor instead.
 func (*RetireNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{63}
+	return file_shard_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RetireNode) GetNode() uint64 {
@@ -5874,7 +6045,7 @@ type RegisterNode struct {
 
 func (x *RegisterNode) Reset() {
 	*x = RegisterNode{}
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5886,7 +6057,7 @@ func (x *RegisterNode) String() string {
 func (*RegisterNode) ProtoMessage() {}
 
 func (x *RegisterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[64]
+	mi := &file_shard_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5899,7 +6070,7 @@ func (x *RegisterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNode.ProtoReflect.Descriptor instead.
 func (*RegisterNode) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{64}
+	return file_shard_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RegisterNode) GetNode() *Node {
@@ -5946,7 +6117,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5958,7 +6129,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[65]
+	mi := &file_shard_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5971,7 +6142,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{65}
+	return file_shard_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Change) GetId() uint64 {
@@ -6152,7 +6323,7 @@ type QueueChange struct {
 
 func (x *QueueChange) Reset() {
 	*x = QueueChange{}
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6164,7 +6335,7 @@ func (x *QueueChange) String() string {
 func (*QueueChange) ProtoMessage() {}
 
 func (x *QueueChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[66]
+	mi := &file_shard_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6177,7 +6348,7 @@ func (x *QueueChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueChange.ProtoReflect.Descriptor instead.
 func (*QueueChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{66}
+	return file_shard_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *QueueChange) GetChange() *Change {
@@ -6200,7 +6371,7 @@ type SetChangeState struct {
 
 func (x *SetChangeState) Reset() {
 	*x = SetChangeState{}
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6212,7 +6383,7 @@ func (x *SetChangeState) String() string {
 func (*SetChangeState) ProtoMessage() {}
 
 func (x *SetChangeState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[67]
+	mi := &file_shard_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6225,7 +6396,7 @@ func (x *SetChangeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetChangeState.ProtoReflect.Descriptor instead.
 func (*SetChangeState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{67}
+	return file_shard_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetChangeState) GetChange() uint64 {
@@ -6266,7 +6437,7 @@ type CancelChange struct {
 
 func (x *CancelChange) Reset() {
 	*x = CancelChange{}
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6449,7 @@ func (x *CancelChange) String() string {
 func (*CancelChange) ProtoMessage() {}
 
 func (x *CancelChange) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[68]
+	mi := &file_shard_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6291,7 +6462,7 @@ func (x *CancelChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChange.ProtoReflect.Descriptor instead.
 func (*CancelChange) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{68}
+	return file_shard_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CancelChange) GetChange() uint64 {
@@ -6312,7 +6483,7 @@ type AddGroups struct {
 
 func (x *AddGroups) Reset() {
 	*x = AddGroups{}
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6324,7 +6495,7 @@ func (x *AddGroups) String() string {
 func (*AddGroups) ProtoMessage() {}
 
 func (x *AddGroups) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[69]
+	mi := &file_shard_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6337,7 +6508,7 @@ func (x *AddGroups) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddGroups.ProtoReflect.Descriptor instead.
 func (*AddGroups) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{69}
+	return file_shard_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AddGroups) GetChange() uint64 {
@@ -6364,7 +6535,7 @@ type DropGroup struct {
 
 func (x *DropGroup) Reset() {
 	*x = DropGroup{}
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6376,7 +6547,7 @@ func (x *DropGroup) String() string {
 func (*DropGroup) ProtoMessage() {}
 
 func (x *DropGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[70]
+	mi := &file_shard_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6389,7 +6560,7 @@ func (x *DropGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropGroup.ProtoReflect.Descriptor instead.
 func (*DropGroup) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{70}
+	return file_shard_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DropGroup) GetGroup() uint64 {
@@ -6418,7 +6589,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6430,7 +6601,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[71]
+	mi := &file_shard_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6443,7 +6614,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{71}
+	return file_shard_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -6525,7 +6696,7 @@ type OpenMove struct {
 
 func (x *OpenMove) Reset() {
 	*x = OpenMove{}
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6537,7 +6708,7 @@ func (x *OpenMove) String() string {
 func (*OpenMove) ProtoMessage() {}
 
 func (x *OpenMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[72]
+	mi := &file_shard_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6550,7 +6721,7 @@ func (x *OpenMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenMove.ProtoReflect.Descriptor instead.
 func (*OpenMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{72}
+	return file_shard_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *OpenMove) GetMove() *Move {
@@ -6575,7 +6746,7 @@ type EndMove struct {
 
 func (x *EndMove) Reset() {
 	*x = EndMove{}
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6587,7 +6758,7 @@ func (x *EndMove) String() string {
 func (*EndMove) ProtoMessage() {}
 
 func (x *EndMove) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[73]
+	mi := &file_shard_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6600,7 +6771,7 @@ func (x *EndMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndMove.ProtoReflect.Descriptor instead.
 func (*EndMove) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{73}
+	return file_shard_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EndMove) GetNumber() uint64 {
@@ -6649,7 +6820,7 @@ type RingSegment struct {
 
 func (x *RingSegment) Reset() {
 	*x = RingSegment{}
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6832,7 @@ func (x *RingSegment) String() string {
 func (*RingSegment) ProtoMessage() {}
 
 func (x *RingSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[74]
+	mi := &file_shard_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6674,7 +6845,7 @@ func (x *RingSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingSegment.ProtoReflect.Descriptor instead.
 func (*RingSegment) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{74}
+	return file_shard_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RingSegment) GetLastHash() uint64 {
@@ -6726,7 +6897,7 @@ type SystemState struct {
 
 func (x *SystemState) Reset() {
 	*x = SystemState{}
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +6909,7 @@ func (x *SystemState) String() string {
 func (*SystemState) ProtoMessage() {}
 
 func (x *SystemState) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[75]
+	mi := &file_shard_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +6922,7 @@ func (x *SystemState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemState.ProtoReflect.Descriptor instead.
 func (*SystemState) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{75}
+	return file_shard_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SystemState) GetCluster() string {
@@ -6951,7 +7122,7 @@ type SystemApplied struct {
 
 func (x *SystemApplied) Reset() {
 	*x = SystemApplied{}
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6963,7 +7134,7 @@ func (x *SystemApplied) String() string {
 func (*SystemApplied) ProtoMessage() {}
 
 func (x *SystemApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[76]
+	mi := &file_shard_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6976,7 +7147,7 @@ func (x *SystemApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemApplied.ProtoReflect.Descriptor instead.
 func (*SystemApplied) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{76}
+	return file_shard_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SystemApplied) GetChange() uint64 {
@@ -7030,7 +7201,7 @@ type ChangesQuery struct {
 
 func (x *ChangesQuery) Reset() {
 	*x = ChangesQuery{}
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7042,7 +7213,7 @@ func (x *ChangesQuery) String() string {
 func (*ChangesQuery) ProtoMessage() {}
 
 func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[77]
+	mi := &file_shard_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7055,7 +7226,7 @@ func (x *ChangesQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesQuery.ProtoReflect.Descriptor instead.
 func (*ChangesQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{77}
+	return file_shard_proto_rawDescGZIP(), []int{79}
 }
 
 type Changes struct {
@@ -7071,7 +7242,7 @@ type Changes struct {
 
 func (x *Changes) Reset() {
 	*x = Changes{}
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7254,7 @@ func (x *Changes) String() string {
 func (*Changes) ProtoMessage() {}
 
 func (x *Changes) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[78]
+	mi := &file_shard_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7267,7 @@ func (x *Changes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Changes.ProtoReflect.Descriptor instead.
 func (*Changes) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{78}
+	return file_shard_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Changes) GetChanges() []*Change {
@@ -7146,7 +7317,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7329,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[79]
+	mi := &file_shard_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7342,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{79}
+	return file_shard_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *JoinRequest) GetNode() *Node {
@@ -7208,7 +7379,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7220,7 +7391,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[80]
+	mi := &file_shard_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7233,7 +7404,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{80}
+	return file_shard_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *JoinReply) GetCluster() string {
@@ -7285,7 +7456,7 @@ type NodeCertificate struct {
 
 func (x *NodeCertificate) Reset() {
 	*x = NodeCertificate{}
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7468,7 @@ func (x *NodeCertificate) String() string {
 func (*NodeCertificate) ProtoMessage() {}
 
 func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[81]
+	mi := &file_shard_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7481,7 @@ func (x *NodeCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCertificate.ProtoReflect.Descriptor instead.
 func (*NodeCertificate) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{81}
+	return file_shard_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *NodeCertificate) GetKey() []byte {
@@ -7359,7 +7530,7 @@ type MembersQuery struct {
 
 func (x *MembersQuery) Reset() {
 	*x = MembersQuery{}
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7371,7 +7542,7 @@ func (x *MembersQuery) String() string {
 func (*MembersQuery) ProtoMessage() {}
 
 func (x *MembersQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[82]
+	mi := &file_shard_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7384,7 +7555,7 @@ func (x *MembersQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MembersQuery.ProtoReflect.Descriptor instead.
 func (*MembersQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{82}
+	return file_shard_proto_rawDescGZIP(), []int{84}
 }
 
 type ChangeMember struct {
@@ -7401,7 +7572,7 @@ type ChangeMember struct {
 
 func (x *ChangeMember) Reset() {
 	*x = ChangeMember{}
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7584,7 @@ func (x *ChangeMember) String() string {
 func (*ChangeMember) ProtoMessage() {}
 
 func (x *ChangeMember) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[83]
+	mi := &file_shard_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7597,7 @@ func (x *ChangeMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMember.ProtoReflect.Descriptor instead.
 func (*ChangeMember) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{83}
+	return file_shard_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ChangeMember) GetKind() uint32 {
@@ -7489,7 +7660,7 @@ type Members struct {
 
 func (x *Members) Reset() {
 	*x = Members{}
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7501,7 +7672,7 @@ func (x *Members) String() string {
 func (*Members) ProtoMessage() {}
 
 func (x *Members) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[84]
+	mi := &file_shard_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7514,7 +7685,7 @@ func (x *Members) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Members.ProtoReflect.Descriptor instead.
 func (*Members) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{84}
+	return file_shard_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Members) GetLeader() uint64 {
@@ -7583,7 +7754,7 @@ type CheckpointQuery struct {
 
 func (x *CheckpointQuery) Reset() {
 	*x = CheckpointQuery{}
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7595,7 +7766,7 @@ func (x *CheckpointQuery) String() string {
 func (*CheckpointQuery) ProtoMessage() {}
 
 func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[85]
+	mi := &file_shard_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7608,7 +7779,7 @@ func (x *CheckpointQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointQuery.ProtoReflect.Descriptor instead.
 func (*CheckpointQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{85}
+	return file_shard_proto_rawDescGZIP(), []int{87}
 }
 
 // TransferLeaderQuery asks a group's leader to transfer its leadership to another voter.
@@ -7621,7 +7792,7 @@ type TransferLeaderQuery struct {
 
 func (x *TransferLeaderQuery) Reset() {
 	*x = TransferLeaderQuery{}
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7633,7 +7804,7 @@ func (x *TransferLeaderQuery) String() string {
 func (*TransferLeaderQuery) ProtoMessage() {}
 
 func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[86]
+	mi := &file_shard_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7646,7 +7817,7 @@ func (x *TransferLeaderQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderQuery.ProtoReflect.Descriptor instead.
 func (*TransferLeaderQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{86}
+	return file_shard_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *TransferLeaderQuery) GetNode() uint64 {
@@ -7668,7 +7839,7 @@ type CountQuery struct {
 
 func (x *CountQuery) Reset() {
 	*x = CountQuery{}
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7680,7 +7851,7 @@ func (x *CountQuery) String() string {
 func (*CountQuery) ProtoMessage() {}
 
 func (x *CountQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[87]
+	mi := &file_shard_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7693,7 +7864,7 @@ func (x *CountQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountQuery.ProtoReflect.Descriptor instead.
 func (*CountQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{87}
+	return file_shard_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CountQuery) GetRanges() []*leasepb.HashRange {
@@ -7722,7 +7893,7 @@ type Count struct {
 
 func (x *Count) Reset() {
 	*x = Count{}
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7734,7 +7905,7 @@ func (x *Count) String() string {
 func (*Count) ProtoMessage() {}
 
 func (x *Count) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[88]
+	mi := &file_shard_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7747,7 +7918,7 @@ func (x *Count) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Count.ProtoReflect.Descriptor instead.
 func (*Count) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{88}
+	return file_shard_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Count) GetNamespaces() uint64 {
@@ -7791,7 +7962,7 @@ type ExportedChunkQuery struct {
 
 func (x *ExportedChunkQuery) Reset() {
 	*x = ExportedChunkQuery{}
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7803,7 +7974,7 @@ func (x *ExportedChunkQuery) String() string {
 func (*ExportedChunkQuery) ProtoMessage() {}
 
 func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[89]
+	mi := &file_shard_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7816,7 +7987,7 @@ func (x *ExportedChunkQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunkQuery.ProtoReflect.Descriptor instead.
 func (*ExportedChunkQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{89}
+	return file_shard_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ExportedChunkQuery) GetMove() uint64 {
@@ -7853,7 +8024,7 @@ type ExportedChunk struct {
 
 func (x *ExportedChunk) Reset() {
 	*x = ExportedChunk{}
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7865,7 +8036,7 @@ func (x *ExportedChunk) String() string {
 func (*ExportedChunk) ProtoMessage() {}
 
 func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[90]
+	mi := &file_shard_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7878,7 +8049,7 @@ func (x *ExportedChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedChunk.ProtoReflect.Descriptor instead.
 func (*ExportedChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{90}
+	return file_shard_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ExportedChunk) GetChunk() []byte {
@@ -7931,7 +8102,7 @@ type BackupQuery struct {
 
 func (x *BackupQuery) Reset() {
 	*x = BackupQuery{}
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7943,7 +8114,7 @@ func (x *BackupQuery) String() string {
 func (*BackupQuery) ProtoMessage() {}
 
 func (x *BackupQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[91]
+	mi := &file_shard_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7956,7 +8127,7 @@ func (x *BackupQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupQuery.ProtoReflect.Descriptor instead.
 func (*BackupQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{91}
+	return file_shard_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BackupQuery) GetBackup() uint64 {
@@ -7997,7 +8168,7 @@ type BackupChunk struct {
 
 func (x *BackupChunk) Reset() {
 	*x = BackupChunk{}
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8009,7 +8180,7 @@ func (x *BackupChunk) String() string {
 func (*BackupChunk) ProtoMessage() {}
 
 func (x *BackupChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[92]
+	mi := &file_shard_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8022,7 +8193,7 @@ func (x *BackupChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChunk.ProtoReflect.Descriptor instead.
 func (*BackupChunk) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{92}
+	return file_shard_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BackupChunk) GetNoCommitPending() bool {
@@ -8050,7 +8221,7 @@ type KeepaliveQuery struct {
 
 func (x *KeepaliveQuery) Reset() {
 	*x = KeepaliveQuery{}
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8062,7 +8233,7 @@ func (x *KeepaliveQuery) String() string {
 func (*KeepaliveQuery) ProtoMessage() {}
 
 func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_shard_proto_msgTypes[93]
+	mi := &file_shard_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8075,7 +8246,7 @@ func (x *KeepaliveQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepaliveQuery.ProtoReflect.Descriptor instead.
 func (*KeepaliveQuery) Descriptor() ([]byte, []int) {
-	return file_shard_proto_rawDescGZIP(), []int{93}
+	return file_shard_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *KeepaliveQuery) GetLeases() []byte {
@@ -8155,7 +8326,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12;\n" +
 	"\n" +
 	"token_uses\x18( \x01(\v2\x1c.lockd.sharding.v1.TokenUsesR\ttokenUses\x125\n" +
-	"\x06report\x18) \x01(\v2\x1d.lockd.sharding.v1.NodeReportR\x06report\"\x9f\x02\n" +
+	"\x06report\x18) \x01(\v2\x1d.lockd.sharding.v1.NodeReportR\x06report\"\xd6\x02\n" +
 	"\n" +
 	"NodeReport\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x01 \x01(\x03R\rstartedUnixMs\x12\x16\n" +
@@ -8166,14 +8337,30 @@ const file_shard_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x05 \x01(\x04R\tdiskBytes\x12&\n" +
 	"\x0fdisk_free_bytes\x18\x06 \x01(\x04R\rdiskFreeBytes\x12-\n" +
-	"\x13last_backup_unix_ms\x18\a \x01(\x03R\x10lastBackupUnixMs\"\x88\x01\n" +
+	"\x13last_backup_unix_ms\x18\a \x01(\x03R\x10lastBackupUnixMs\x125\n" +
+	"\x06tables\x18\b \x03(\v2\x1d.lockd.sharding.v1.TableUsageR\x06tables\"L\n" +
+	"\n" +
+	"TableUsage\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\x04R\x05group\x12\x14\n" +
+	"\x05ratio\x18\x03 \x01(\x01R\x05ratio\"\xa4\x02\n" +
 	"\vGroupTotals\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
 	"held_locks\x18\x03 \x01(\x03R\theldLocks\x12\x16\n" +
 	"\x06leases\x18\x04 \x01(\x03R\x06leases\x12\x18\n" +
-	"\awaiters\x18\x05 \x01(\x03R\awaiters\"\xbe\x01\n" +
+	"\awaiters\x18\x05 \x01(\x03R\awaiters\x12R\n" +
+	"\x12largest_namespaces\x18\x06 \x03(\v2#.lockd.sharding.v1.NamespaceSummaryR\x11largestNamespaces\x12F\n" +
+	"\foldest_holds\x18\a \x03(\v2#.lockd.sharding.v1.NamespaceSummaryR\voldestHolds\"\xbc\x01\n" +
+	"\x10NamespaceSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06leases\x18\x02 \x01(\x03R\x06leases\x12\x14\n" +
+	"\x05locks\x18\x03 \x01(\x03R\x05locks\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x1f\n" +
+	"\voldest_lock\x18\x05 \x01(\tR\n" +
+	"oldestLock\x12/\n" +
+	"\x14oldest_grant_unix_ms\x18\x06 \x01(\x03R\x11oldestGrantUnixMs\"\xbe\x01\n" +
 	"\tTokenUses\x12\"\n" +
 	"\rsince_unix_ms\x18\x01 \x01(\x03R\vsinceUnixMs\x12N\n" +
 	"\flast_unix_ms\x18\x02 \x03(\v2,.lockd.sharding.v1.TokenUses.LastUnixMsEntryR\n" +
@@ -8791,7 +8978,7 @@ func file_shard_proto_rawDescGZIP() []byte {
 }
 
 var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -8809,261 +8996,266 @@ var file_shard_proto_goTypes = []any{
 	(*AdoptedQuery)(nil),             // 13: lockd.sharding.v1.AdoptedQuery
 	(*Adopted)(nil),                  // 14: lockd.sharding.v1.Adopted
 	(*NodeReport)(nil),               // 15: lockd.sharding.v1.NodeReport
-	(*GroupTotals)(nil),              // 16: lockd.sharding.v1.GroupTotals
-	(*TokenUses)(nil),                // 17: lockd.sharding.v1.TokenUses
-	(*LockQuery)(nil),                // 18: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),              // 19: lockd.sharding.v1.EventsQuery
-	(*LeaseQuery)(nil),               // 20: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),                // 21: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),               // 22: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),              // 23: lockd.sharding.v1.LeasesQuery
-	(*LockPattern)(nil),              // 24: lockd.sharding.v1.LockPattern
-	(*TransactionQuery)(nil),         // 25: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),         // 26: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),        // 27: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),               // 28: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),           // 29: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),          // 30: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),                   // 31: lockd.sharding.v1.Answer
-	(*Events)(nil),                   // 32: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),       // 33: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),                 // 34: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),      // 35: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),                  // 36: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),                  // 37: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),                 // 38: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),                  // 39: lockd.sharding.v1.Renewal
-	(*Page)(nil),                     // 40: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),                // 41: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),                 // 42: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),          // 43: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),            // 44: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),                // 45: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),        // 46: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),             // 47: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),                // 48: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),               // 49: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),        // 50: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),          // 51: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),                 // 52: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil),     // 53: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),           // 54: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),           // 55: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),                   // 56: lockd.sharding.v1.Access
-	(*AccessToken)(nil),              // 57: lockd.sharding.v1.AccessToken
-	(*AccessIssuer)(nil),             // 58: lockd.sharding.v1.AccessIssuer
-	(*AccessGrant)(nil),              // 59: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),             // 60: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),                // 61: lockd.sharding.v1.Authority
-	(*Invitation)(nil),               // 62: lockd.sharding.v1.Invitation
-	(*InvitationMaker)(nil),          // 63: lockd.sharding.v1.InvitationMaker
-	(*Group)(nil),                    // 64: lockd.sharding.v1.Group
-	(*Node)(nil),                     // 65: lockd.sharding.v1.Node
-	(*AddNode)(nil),                  // 66: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),             // 67: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),                // 68: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),                // 69: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),               // 70: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),             // 71: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),                   // 72: lockd.sharding.v1.Change
-	(*QueueChange)(nil),              // 73: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),           // 74: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),             // 75: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),                // 76: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),                // 77: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                     // 78: lockd.sharding.v1.Move
-	(*OpenMove)(nil),                 // 79: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),                  // 80: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),              // 81: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),              // 82: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),            // 83: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),             // 84: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),                  // 85: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),              // 86: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),                // 87: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 88: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 89: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 90: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 91: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 92: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 93: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 94: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 95: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 96: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 97: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 98: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 99: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 100: lockd.sharding.v1.KeepaliveQuery
-	nil,                              // 101: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.Command)(nil),          // 102: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 103: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 104: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 105: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 106: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 107: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),            // 108: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 109: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 110: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 111: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 112: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 113: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 114: lockd.lease.v1.Waiter
-	(*leasepb.CopyRecords)(nil),      // 115: lockd.lease.v1.CopyRecords
+	(*TableUsage)(nil),               // 16: lockd.sharding.v1.TableUsage
+	(*GroupTotals)(nil),              // 17: lockd.sharding.v1.GroupTotals
+	(*NamespaceSummary)(nil),         // 18: lockd.sharding.v1.NamespaceSummary
+	(*TokenUses)(nil),                // 19: lockd.sharding.v1.TokenUses
+	(*LockQuery)(nil),                // 20: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),              // 21: lockd.sharding.v1.EventsQuery
+	(*LeaseQuery)(nil),               // 22: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),                // 23: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),               // 24: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),              // 25: lockd.sharding.v1.LeasesQuery
+	(*LockPattern)(nil),              // 26: lockd.sharding.v1.LockPattern
+	(*TransactionQuery)(nil),         // 27: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 28: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 29: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 30: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 31: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 32: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 33: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 34: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 35: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 36: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 37: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 38: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 39: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 40: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 41: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 42: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 43: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 44: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 45: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 46: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 47: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 48: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 49: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 50: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 51: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 52: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 53: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 54: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 55: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 56: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 57: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 58: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 59: lockd.sharding.v1.AccessToken
+	(*AccessIssuer)(nil),             // 60: lockd.sharding.v1.AccessIssuer
+	(*AccessGrant)(nil),              // 61: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 62: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 63: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 64: lockd.sharding.v1.Invitation
+	(*InvitationMaker)(nil),          // 65: lockd.sharding.v1.InvitationMaker
+	(*Group)(nil),                    // 66: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 67: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 68: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 69: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 70: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 71: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),               // 72: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 73: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 74: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 75: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 76: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 77: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 78: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 79: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 80: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 81: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 82: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 83: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 84: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 85: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 86: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 87: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),              // 88: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),                // 89: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 90: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 91: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 92: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 93: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 94: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 95: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 96: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 97: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 98: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 99: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 100: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 101: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 102: lockd.sharding.v1.KeepaliveQuery
+	nil,                              // 103: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.Command)(nil),          // 104: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 105: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 106: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 107: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 108: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 109: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),            // 110: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 111: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 112: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 113: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 114: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 115: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 116: lockd.lease.v1.Waiter
+	(*leasepb.CopyRecords)(nil),      // 117: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
-	18,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	20,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	22,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	23,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	30,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	25,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	26,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	27,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	84,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	96,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	94,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	93,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	89,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	90,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	98,  // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	19,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	21,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	20,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	22,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	24,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	25,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	32,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	27,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	28,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	29,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	86,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	98,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	96,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	95,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	91,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	92,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	100, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	21,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	23,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
 	13,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	66,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	28,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	29,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	68,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	30,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	31,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
 	9,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
 	12,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
 	10,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
 	11,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	92,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	94,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
 	8,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	102, // 27: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	102, // 28: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	103, // 29: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	104, // 30: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	17,  // 31: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	104, // 27: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	104, // 28: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	105, // 29: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	106, // 30: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	19,  // 31: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
 	15,  // 32: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	16,  // 33: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	101, // 34: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	24,  // 35: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	37,  // 36: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	105, // 37: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	38,  // 38: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	106, // 39: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	107, // 40: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	40,  // 41: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	83,  // 42: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	33,  // 43: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	34,  // 44: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	85,  // 45: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	97,  // 46: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	95,  // 47: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	91,  // 48: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	99,  // 49: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	32,  // 50: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	14,  // 51: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	41,  // 52: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	108, // 53: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 54: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	109, // 55: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	110, // 56: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	35,  // 57: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	36,  // 58: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	111, // 59: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	112, // 60: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 61: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	39,  // 62: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 63: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	113, // 64: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	106, // 65: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	107, // 66: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	111, // 67: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	114, // 68: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	42,  // 69: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	43,  // 70: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	48,  // 71: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	71,  // 72: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	73,  // 73: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	74,  // 74: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	76,  // 75: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	77,  // 76: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	79,  // 77: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	80,  // 78: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	75,  // 79: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	66,  // 80: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	67,  // 81: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	70,  // 82: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	60,  // 83: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	54,  // 84: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	55,  // 85: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	50,  // 86: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	51,  // 87: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	68,  // 88: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	53,  // 89: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	45,  // 90: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	57,  // 91: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	62,  // 92: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	64,  // 93: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 94: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	78,  // 95: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	56,  // 96: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	52,  // 97: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	61,  // 98: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	111, // 99: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	52,  // 100: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	69,  // 101: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	57,  // 102: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	59,  // 103: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	58,  // 104: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	57,  // 105: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	59,  // 106: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	61,  // 107: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	62,  // 108: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	58,  // 109: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	63,  // 110: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	111, // 111: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	65,  // 112: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	65,  // 113: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 114: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 115: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	72,  // 116: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 117: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	64,  // 118: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	111, // 119: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 120: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	78,  // 121: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 122: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	64,  // 123: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 124: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	81,  // 125: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	72,  // 126: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	78,  // 127: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	64,  // 128: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	65,  // 129: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	56,  // 130: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	52,  // 131: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	61,  // 132: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	62,  // 133: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	49,  // 134: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	46,  // 135: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	69,  // 136: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	47,  // 137: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	72,  // 138: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	78,  // 139: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	64,  // 140: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	65,  // 141: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	65,  // 142: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	111, // 143: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	111, // 144: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	111, // 145: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	115, // 146: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 147: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	148, // [148:148] is the sub-list for method output_type
-	148, // [148:148] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	17,  // 33: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	16,  // 34: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	18,  // 35: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	18,  // 36: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	103, // 37: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	26,  // 38: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	39,  // 39: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	107, // 40: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	40,  // 41: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	108, // 42: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	109, // 43: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	42,  // 44: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	85,  // 45: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	35,  // 46: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	36,  // 47: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	87,  // 48: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	99,  // 49: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	97,  // 50: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	93,  // 51: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	101, // 52: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	34,  // 53: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	14,  // 54: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	43,  // 55: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	110, // 56: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 57: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	111, // 58: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	112, // 59: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	37,  // 60: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	38,  // 61: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	113, // 62: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	114, // 63: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 64: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	41,  // 65: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 66: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	115, // 67: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	108, // 68: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	109, // 69: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	113, // 70: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	116, // 71: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	44,  // 72: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	45,  // 73: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	50,  // 74: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	73,  // 75: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	75,  // 76: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	76,  // 77: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	78,  // 78: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	79,  // 79: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	81,  // 80: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	82,  // 81: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	77,  // 82: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	68,  // 83: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	69,  // 84: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	72,  // 85: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	62,  // 86: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	56,  // 87: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	57,  // 88: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	52,  // 89: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	53,  // 90: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	70,  // 91: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	55,  // 92: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	47,  // 93: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	59,  // 94: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	64,  // 95: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	66,  // 96: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	67,  // 97: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	80,  // 98: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	58,  // 99: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	54,  // 100: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	63,  // 101: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	113, // 102: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	54,  // 103: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	71,  // 104: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	59,  // 105: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	61,  // 106: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	60,  // 107: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	59,  // 108: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	61,  // 109: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	63,  // 110: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	64,  // 111: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	60,  // 112: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	65,  // 113: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	113, // 114: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	67,  // 115: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	67,  // 116: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 117: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 118: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	74,  // 119: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 120: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	66,  // 121: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	113, // 122: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 123: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	80,  // 124: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 125: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	66,  // 126: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	67,  // 127: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	83,  // 128: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	74,  // 129: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	80,  // 130: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	66,  // 131: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	67,  // 132: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	58,  // 133: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	54,  // 134: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	63,  // 135: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	64,  // 136: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	51,  // 137: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	48,  // 138: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	71,  // 139: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	49,  // 140: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	74,  // 141: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	80,  // 142: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	66,  // 143: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	67,  // 144: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	67,  // 145: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	113, // 146: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	113, // 147: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	113, // 148: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	117, // 149: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 150: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	151, // [151:151] is the sub-list for method output_type
+	151, // [151:151] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -9102,7 +9294,7 @@ func file_shard_proto_init() {
 		(*Request_Checkpoint)(nil),
 		(*Request_NewWork)(nil),
 	}
-	file_shard_proto_msgTypes[24].OneofWrappers = []any{
+	file_shard_proto_msgTypes[26].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
 		(*Answer_Result)(nil),
 		(*Answer_Renewals)(nil),
@@ -9121,7 +9313,7 @@ func file_shard_proto_init() {
 		(*Answer_Adopted)(nil),
 		(*Answer_Deadlocks)(nil),
 	}
-	file_shard_proto_msgTypes[37].OneofWrappers = []any{
+	file_shard_proto_msgTypes[39].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
 		(*SystemCommand_RegisterNode)(nil),
 		(*SystemCommand_QueueChange)(nil),
@@ -9148,7 +9340,7 @@ func file_shard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   95,
+			NumMessages:   97,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -19,7 +19,7 @@ var layers = [][]string{
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "internal/results", "sharding/ring"},
-	{"client", "cmd/lockd/cli", "consensus", "internal/oidc", "metrics"},
+	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding"},
 	{"consensus/storage"},
