@@ -32,6 +32,7 @@ func (p *pages) showCluster(w http.ResponseWriter, r *http.Request) {
 		p.renderProblem(w, r, err)
 		return
 	}
+	sortNodes(content.Nodes)
 	if err := rest.get("/v1/cluster/changes", nil, &changes); err != nil {
 		content.Problem = err.Error() // without a leader of the system group, the nodes still know each other
 	}

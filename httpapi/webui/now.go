@@ -9,11 +9,13 @@ import (
 	"strings"
 
 	"lockd/api"
+	"lockd/internal/capacity"
 )
 
 // nowContent is the page for somebody who was just called: the longest wait, and who has the lock.
 type nowContent struct {
 	Health    health
+	Troubles  []capacity.Trouble
 	Activity  activityPanel
 	Deadlocks []deadlock
 	// First is the lock that somebody waits for longest, and Others follow in that order.
@@ -54,7 +56,8 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 		p.renderProblem(w, r, err)
 		return
 	}
-	content := nowContent{Health: healthOf(&cluster)}
+	sortNodes(cluster.Nodes)
+	content := nowContent{Health: healthOf(&cluster), Troubles: capacity.Troubles(cluster.Tables)}
 	waits, err := rest.readWaits(fewWaits)
 	if len(waits.Waits) == fewWaits && len(groupByLock(waits.Waits)) < shownAwaitedLocks {
 		waits, err = rest.readWaits(manyWaits)
@@ -153,7 +156,9 @@ type health struct {
 	Runbook  string // the id of the section that says what to do; "" if nothing is wrong
 }
 
-func healthOf(c *api.Cluster) health {
+func healthOf(c *api.Cluster) health { return healthOfNodes(c).withTables(c.Tables) }
+
+func healthOfNodes(c *api.Cluster) health {
 	var leaderless, down, stalled []string
 	for _, g := range c.Groups {
 		if g.Leader == "" {

@@ -1,0 +1,51 @@
+package webui
+
+import (
+	"cmp"
+	"strings"
+
+	"lockd/api"
+	"lockd/internal/capacity"
+)
+
+// tableRunbook is the id of the runbook's section on full tables.
+const tableRunbook = "lockdmemorybudgetfull"
+
+// withTables adds the tables that are full or nearly full. Such a cluster is not healthy, although all its nodes are.
+func (h health) withTables(tables []api.TableUsage) health {
+	troubles := capacity.Troubles(tables)
+	if len(troubles) == 0 {
+		return h
+	}
+	var sentences []string
+	for _, t := range troubles {
+		sentences = append(sentences, t.Summary())
+	}
+	switch summary := strings.Join(sentences, " "); {
+	case h.Class == "bad": // a missing leader is more urgent
+		h.Sentence += " " + summary
+	case troubles[0].IsFull():
+		h.State, h.Class, h.Sentence, h.Runbook = "Cluster unhealthy", "bad", summary+" "+h.Sentence, tableRunbook
+	default:
+		h.State, h.Class, h.Sentence = "Cluster at risk", "warning", summary+" "+h.Sentence
+		h.Runbook = cmp.Or(h.Runbook, tableRunbook)
+	}
+	return h
+}
+
+// tableRow is a row of the list of tables.
+type tableRow struct {
+	api.TableUsage
+	Place, Percent string
+}
+
+// TableRows returns the tables that the cluster has reported.
+func (c *clusterContent) TableRows() (rows []tableRow) {
+	for _, u := range c.Tables {
+		rows = append(rows, tableRow{u, capacity.Place(u), capacity.Percent(u)})
+	}
+	return rows
+}
+
+// Size returns the size of a namespace in words.
+func (c *clusterContent) Size(n api.NamespaceSize) string { return formatBytes(uint64(n.Bytes)) }
