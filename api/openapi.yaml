@@ -616,7 +616,7 @@ paths:
       operationId: cluster
       x-lockd-needs: read
       x-lockd-or-needs: operate
-      summary: List the nodes and groups, as this node knows them.
+      summary: List the nodes, groups, fullest tables, largest namespaces and oldest holds, as this node knows them.
       responses:
         "200":
           description: The cluster.
@@ -2310,6 +2310,48 @@ components:
         id: {type: string}
         version: {type: string, description: The version of the responding node.}
         node: {type: string, description: The responding node.}
+        tables:
+          type: array
+          description: >-
+            Every table that is full or nearly full, and for a caller with `read` for all locks also the fullest one of
+            each name. The fullest comes first. Like the next two lists, it can be some seconds old, lacks the nodes
+            that do not report, and is omitted if it is empty.
+          items:
+            type: object
+            required: [table, ratio, state]
+            properties:
+              table:
+                type: string
+                description: "`locks`, `keys` or `lanes` in a group; `memory`, `connections` or `waits` on a node. Later releases may add others."
+              group: {type: integer, format: int64, minimum: 1, description: Omitted for the table of a node.}
+              node: {type: string, description: Omitted for the table of a group.}
+              ratio: {type: number, minimum: 0, maximum: 1, description: Of use to limit.}
+              state:
+                type: string
+                enum: [ok, nearly_full, full]
+                description: A table is nearly full from a ratio of 0.8. A full one refuses new work.
+        largest_namespaces:
+          type: array
+          description: Those of the ten largest whose locks the caller may all read, the largest first.
+          items:
+            type: object
+            required: [namespace, group, bytes, locks, leases]
+            properties:
+              namespace: {type: string}
+              group: {type: integer, format: int64, minimum: 1}
+              bytes: {type: integer, format: int64, minimum: 0, description: An estimate of what counts against `--max-group-bytes`.}
+              locks: {type: integer, format: int64, minimum: 0}
+              leases: {type: integer, format: int64, minimum: 0}
+        oldest_holds:
+          type: array
+          description: The oldest hold of each of up to ten namespaces, if the caller may read its lock. The oldest comes first.
+          items:
+            type: object
+            required: [namespace, lock, held_ms]
+            properties:
+              namespace: {type: string}
+              lock: {type: string}
+              held_ms: {type: integer, format: int64, minimum: 0}
         format: {type: integer, format: int64, minimum: 1, description: "What all nodes understand, whatever their versions. It grows when the last node has been upgraded to a version that speaks a newer one, and never goes back."}
         nodes:
           type: array

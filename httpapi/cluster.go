@@ -10,11 +10,27 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/internal/access"
 	"lockd/lease/leasepb"
 )
 
 func (s *Server) getCluster(x *requestContext, r *http.Request) error {
-	return x.reply(s.service.DescribeCluster(r.Context()))
+	c, err := s.service.DescribeCluster(r.Context())
+	if err != nil {
+		return err
+	}
+	if !x.caller.May(access.Need{Verb: access.Read}) {
+		// A tenant may learn why it is refused, but not how busy the others are.
+		c.Tables = withoutHidden(c.Tables, func(u api.TableUsage) bool { return u.State == api.TableOK })
+	}
+	// The size counts all locks of the namespace, so a rule for some of them is not enough.
+	c.LargestNamespaces = withoutHidden(c.LargestNamespaces, func(n api.NamespaceSize) bool {
+		return !x.caller.MayRead(n.Namespace, "")
+	})
+	c.OldestHolds = withoutHidden(c.OldestHolds, func(h api.OldestHold) bool {
+		return !x.caller.MayRead(h.Namespace, h.Lock)
+	})
+	return x.replyJSON(http.StatusOK, &c)
 }
 
 func (s *Server) getRing(x *requestContext, r *http.Request) error {

@@ -298,6 +298,12 @@ func (f *fakeService) DescribeCluster(context.Context) (api.Cluster, error) {
 		},
 		Groups: []api.Group{{ID: 1, Leader: "n1", Replicas: []string{"n1"}, Learners: []string{"n2"}, Weight: 100, Term: 2, Applied: 7, Namespaces: 1}},
 		Moves:  fakeMoves,
+		Tables: []api.TableUsage{
+			{Table: "locks", Group: 1, Ratio: 1, State: api.TableFull},
+			{Table: "waits", Node: "n1", Ratio: 0.5, State: api.TableOK},
+		},
+		LargestNamespaces: []api.NamespaceSize{{Namespace: "jobs", Group: 1, Bytes: 900, Locks: 1, Leases: 1}},
+		OldestHolds:       []api.OldestHold{{LockName: api.LockName{Namespace: "jobs", Lock: "nightly"}, HeldMillis: 5}},
 	}, f.err
 }
 

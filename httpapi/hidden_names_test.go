@@ -137,7 +137,7 @@ var routesWithOtherNames = []string{
 	"GET /v1/namespaces", "GET /v1/namespaces/{namespace}/locks", "GET /v1/namespaces/{namespace}/events",
 	"GET /v1/leases", "GET /v1/leases/{lease}", "DELETE /v1/leases/{lease}", "POST /v1/leases/{lease}/force-release",
 	"POST /v1/leases/keepalive", "POST /v1/leases/{lease}/keepalive", "GET /v1/waits", "GET /v1/cluster/transactions",
-	"GET /ui/{page}", "GET " + webLockPattern, "POST " + webLockPattern,
+	"GET /v1/cluster", "GET /ui/{page}", "GET " + webLockPattern, "POST " + webLockPattern,
 	"GET " + webLeasePattern, "POST " + webLeasePattern,
 }
 
@@ -145,7 +145,7 @@ var routesWithOtherNames = []string{
 var routesWithoutOtherNames = []string{
 	"POST " + batchPath, "GET " + lockPathPattern, "GET " + lockPathPattern + "/verify",
 	"POST " + lockPathPattern + "/verify", "POST /v1/leases",
-	"GET /v1/cluster", "GET /v1/cluster/ring", "GET /v1/cluster/moves", "GET /v1/cluster/activity",
+	"GET /v1/cluster/ring", "GET /v1/cluster/moves", "GET /v1/cluster/activity",
 	"GET " + changesPath, "GET " + changesPath + "/{change}", "DELETE " + changesPath + "/{change}",
 	"DELETE " + nodePathPattern, "POST " + nodePathPattern + "/drain", "DELETE " + nodePathPattern + "/drain",
 	"PUT " + nodePathPattern + "/weight", "PUT /v1/cluster/replicas", "POST /v1/cluster/groups",

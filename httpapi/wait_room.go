@@ -71,13 +71,13 @@ func (w *waitRoom) enter(r waitRequest, bodyBytes int) (leave func(), isOnlyIfQu
 		return func() {}, false, true
 	}
 	need := placesFor(bodyBytes)
-	reserve := min(w.places/8, maxReservedPlaces)
-	common, headroom := w.places-reserve, reserve
+	reserve := w.reserve()
+	common := w.places - reserve
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	isReserved, stopExpecting := false, func() {}
 	switch {
-	case w.usedCommon+w.expected+need <= common-headroom:
+	case w.usedCommon+w.expected+need <= w.placesForNewWaits():
 		if r.mayOverlap {
 			stopExpecting = w.expect(need, secondRequestDelay)
 		}
@@ -95,6 +95,21 @@ func (w *waitRoom) enter(r waitRequest, bodyBytes int) (leave func(), isOnlyIfQu
 		stopExpecting()
 		w.count(r.target, isReserved, -need)
 	}, isOnlyIfQueued, true
+}
+
+func (w *waitRoom) reserve() int { return min(w.places/8, maxReservedPlaces) }
+
+// placesForNewWaits leaves out the reserve and the headroom.
+func (w *waitRoom) placesForNewWaits() int { return w.places - 2*w.reserve() }
+
+// usage is the result of Server.WaitUsage.
+func (w *waitRoom) usage() float64 {
+	if w.places == 0 {
+		return 0
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return float64(w.usedCommon+w.expected) / float64(w.placesForNewWaits())
 }
 
 func placesFor(bodyBytes int) int { return 1 + bodyBytes/bodyBytesPerPlace }
