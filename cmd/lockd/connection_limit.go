@@ -119,6 +119,13 @@ func (l *limitedListener) Close() error {
 	return l.Listener.Close()
 }
 
+// usage returns the part of the limit that busy connections take. Idle ones do not count, because new ones replace them.
+func (l *limitedListener) usage() float64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return float64(l.openConns-l.idleConns.Len()) / float64(max(l.maxConns, 1))
+}
+
 // mustWaitForRoom reports whether a full listener should leave new connections in the kernel's backlog for a moment.
 // Accepting is much faster than serving. Without the wait, a burst of clients would close each other's connections
 // before their requests are read, or be refused while short requests complete, and renewals would be among them.

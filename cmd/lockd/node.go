@@ -58,8 +58,8 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,
 		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},
 		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
-		MemoryBytes: c.memoryBudget(memorySize()),
-		DataGroups:  datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
+		MemoryBytes: c.memoryBudget(memorySize()), MetricsNamespaces: c.MetricsNamespaces,
+		DataGroups: datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
 		Observer: consensus.Observer{
 			Fsync:   m.ObserveFsync,
 			Applied: func(id consensus.GroupID) func(time.Duration) { return m.ApplyObserver(uint64(id)) },
@@ -133,6 +133,7 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	}), unlessStalled(node.DiskStallTime, c.lastBackup().read))
 	m.AddGroupMetrics(node.GroupSamples)
 	m.AddMemoryMetrics(node.MemorySample)
+	m.AddOldestHolds(node.HoldSamples)
 	m.AddDeadlocks(node.DeadlockCount)
 	m.AddShedCounts(node.ShedCounts)
 	m.AddPeerMetrics(node.PeerSamples)

@@ -143,6 +143,10 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	activity := newActivityMonitor(node, m, logger)
 	background.Go(func() { activity.Run(ctx, c.storageReader(node, logger)) })
 	servers, restAPI := newClientServers(c, clients, exposed, node, activity, auditLog, logger, m, registry)
+	tables := newTableSource(c.Name, node, clients, restAPI)
+	m.AddTableUsage(tables.samples)
+	activity.ReportTables(tables)
+	background.Go(func() { tables.logWarnings(ctx, logger) })
 	tlsConfig := issuedListenerConfig(node.ServedCertificate)
 	secure := func(l net.Listener) net.Listener { return tls.NewListener(l, tlsConfig) }
 	switch {

@@ -54,6 +54,7 @@ func (c *clusterCall) showStatus(ctx context.Context) error {
 				fmt.Fprintf(out, "DISK STALLED: %s waits for its disk, and counts as down\n\n", n.Name)
 			}
 		}
+		writeTroubles(out, v.Tables)
 		writeNodes(out, v)
 		fmt.Fprintln(out)
 		writeGroups(out, v.Groups)
@@ -61,6 +62,7 @@ func (c *clusterCall) showStatus(ctx context.Context) error {
 			fmt.Fprintln(out)
 			writeMoves(out, v.Moves)
 		}
+		writeCapacity(out, v)
 	})
 }
 

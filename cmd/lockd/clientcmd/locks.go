@@ -222,7 +222,11 @@ func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 	c.bindFlags(f)
 	return c.runnable(func(ctx context.Context) error {
 		if len(c.Args) == 0 {
-			return show(ctx, c, client.Request{Path: "/v1/waits?limit=" + strconv.Itoa(*limit)}, writeWaits)
+			waits := client.Request{Path: "/v1/waits?limit=" + strconv.Itoa(*limit)}
+			return show(ctx, c, waits, func(out io.Writer, v *api.Waits) {
+				c.writeClusterTroubles(ctx, out)
+				writeWaits(out, v)
+			})
 		}
 		name, err := client.ParseName(c.Args[0])
 		if err != nil {
