@@ -10,12 +10,13 @@ import (
 	"testing"
 )
 
-// A program that imports this package or package fence gets the standard library and
-// package api, and no other module. That includes the tests: go mod tidy would add their
+// A program that imports this package or package fence gets the standard library, the
+// packages api and holding, and no other module. That includes the tests: go mod tidy would add their
 // modules to the go.sum of the program.
 func TestImports(t *testing.T) {
 	checked := 0
-	for _, dir := range []string{".", "fence", "../api"} {
+	allowed := []string{"lockd/api", "lockd/client", "lockd/client/fence", "lockd/internal/holding"}
+	for _, dir := range []string{".", "fence", "../api", "../internal/holding"} {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)
@@ -32,7 +33,7 @@ func TestImports(t *testing.T) {
 					t.Fatal(err)
 				}
 				module, _, _ := strings.Cut(path, "/")
-				if (strings.Contains(module, ".") || module == "lockd") && !slices.Contains([]string{"lockd/api", "lockd/client", "lockd/client/fence"}, path) {
+				if (strings.Contains(module, ".") || module == "lockd") && !slices.Contains(allowed, path) {
 					t.Errorf("%s imports %s", name, path)
 				}
 			}

@@ -93,7 +93,7 @@ async def main():
 func TestAsyncioRefusesOldModule(t *testing.T) {
 	t.Parallel()
 	p := startAsyncioNode(t).start(t, `
-del lockd._Wait
+del lockd._enter_block
 lockd.__file__ = "lib/lockd.py"
 try:
     import lockd_asyncio

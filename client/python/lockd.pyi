@@ -28,7 +28,10 @@ class LockHeld(LockdError):
 
 
 class LockLost(LockdError):
-    ...
+    forced: bool
+
+    def __init__(self, text: str, problem: dict[str, Any] | None = None, status: int = 0) -> None:
+        ...
 
 
 class Superseded(LockdError):
@@ -226,6 +229,10 @@ class _CallerJob:
 class _Read(_CallerJob):
     def __init__(self, client: Client, name: str, index: int | None, on_done: Callable[[Any], object]) -> None:
         ...
+
+
+def _enter_block(grant: _Grant) -> None:
+    ...
 
 
 class _Wait(_CallerJob):
