@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,6 +62,7 @@ type alertRule struct {
 	Labels, Annotations map[string]string
 }
 
+// readAlertRules returns the alerts of the rules file, without its recording rules.
 func readAlertRules(t *testing.T) (rules []alertRule) {
 	t.Helper()
 	var file struct{ Groups []struct{ Rules []alertRule } }
@@ -70,7 +72,7 @@ func readAlertRules(t *testing.T) (rules []alertRule) {
 	for _, group := range file.Groups {
 		rules = append(rules, group.Rules...)
 	}
-	return rules
+	return slices.DeleteFunc(rules, func(r alertRule) bool { return r.Alert == "" })
 }
 
 func TestEveryAlertSaysWhatToDo(t *testing.T) {
@@ -125,6 +127,44 @@ func TestDashboardIsSmallAndComplete(t *testing.T) {
 					t.Fatalf("%q covers %q, or is too wide", p.Title, other)
 				}
 				cells[[2]int{x, y}] = p.Title
+			}
+		}
+	}
+}
+
+// Grafana paints a stat panel green unless told otherwise, gives "No data" the color of the lowest threshold, and shows
+// the last value of the whole time range unless the query is instant. test/e2e checks the values of the queries.
+func TestNoPanelIsGreenWithoutData(t *testing.T) {
+	var dashboard struct {
+		Panels []struct {
+			Title, Type string
+			Targets     []struct{ Instant bool }
+			FieldConfig struct {
+				Defaults struct {
+					NoValue    string
+					Custom     struct{ SpanNulls any }
+					Thresholds struct{ Steps []struct{ Color string } }
+				}
+			}
+		}
+	}
+	if err := json.Unmarshal(readFile(t, dashboardFile), &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range dashboard.Panels {
+		defaults := p.FieldConfig.Defaults
+		if defaults.NoValue != "" || defaults.Custom.SpanNulls != nil {
+			t.Errorf("%q shows something in place of missing data", p.Title)
+		}
+		if p.Type == "row" || p.Type == "timeseries" {
+			continue
+		}
+		if steps := defaults.Thresholds.Steps; len(steps) == 0 || steps[0].Color != "red" {
+			t.Errorf("%q is not red without data", p.Title)
+		}
+		for _, target := range p.Targets {
+			if !target.Instant {
+				t.Errorf("%q keeps showing its last value", p.Title)
 			}
 		}
 	}
