@@ -3,16 +3,46 @@
 # severity is "page" if clients notice the trouble now, and "ticket" if there are days left to remove it. No alert
 # fires when the nodes are restarted one after the other.
 #
+# Trouble that gets worse often takes its own metric away: a node exits when its disk is full, and a group without a
+# leader reports no waits. An alert must not clear then. Each condition is therefore a recording rule of the form
+# "condition or (its own last result, while nobody can report otherwise)", and the alert below it only adds a delay and
+# a text. Change thresholds in the recording rule. The rules depend on their order, so keep them in one group.
+#
 # Prometheus itself serves the runbook, so that the links work while lockd is down: start it with --web.user-assets set
 # to a copy of the directory docs. To link to another place, replace "{{ $externalURL }}/user" in this file.
 groups:
   - name: lockd
     rules:
-      - alert: LockdNoLeader
-        # A group of which all replicas are down has no time series. Then the number of groups tells.
+      # The number of members, as the nodes have last reported it.
+      - record: cluster:lockd_node_info:members
+        expr: |
+          count(group by (peer) (lockd_peer_connected or label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")))
+          or cluster:lockd_node_info:members
+
+      # Nodes that report nothing: failing targets, and former targets while there are more members than targets.
+      - record: instance:up:silent
+        expr: |
+          up{job="lockd"} == 0
+          or (last_over_time(up{job="lockd"}[5m]) or instance:up:silent) unless on (instance) up{job="lockd"}
+            and on () cluster:lockd_node_info:members > (count(up{job="lockd"}) or vector(0))
+
+      # Groups for which no leader reports. The last line forgets a group that was removed.
+      - record: group:lockd_group_leading:silent
+        expr: |
+          (group by (group) (last_over_time(lockd_group_leading[5m])) or group:lockd_group_leading:silent)
+          unless on (group) lockd_group_leading == 1
+          unless on () count(group by (group) (lockd_group_leading == 1)) >= max(lockd_groups)
+
+      # A group of which all replicas are down has no time series. It shows only in the number of groups.
+      - record: group:lockd_group_has_leader:none
         expr: |
           max by (group) (lockd_group_has_leader) == 0
           or max(lockd_groups) - count(count by (group) (lockd_group_has_leader)) > 0
+          or group:lockd_group_has_leader:none and on (group) group:lockd_group_leading:silent
+            unless on (group) lockd_group_has_leader
+          or group:lockd_group_has_leader:none{group=""} unless on () lockd_group_has_leader
+      - alert: LockdNoLeader
+        expr: group:lockd_group_has_leader:none
         for: 1m
         labels: {severity: page}
         annotations:
@@ -20,8 +50,12 @@ groups:
           description: "{{ with $labels.group }}No node knows a leader of group {{ . }}{{ else }}All replicas of {{ $value }} groups are down{{ end }}: all requests that need it fail."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnoleader"
 
+      - record: cluster:up:minority
+        expr: |
+          sum(up{job="lockd"}) <= count(up{job="lockd"}) / 2
+          or (sum(up{job="lockd"}) or vector(0)) <= cluster:lockd_node_info:members / 2 and cluster:up:minority
       - alert: LockdNoMajority
-        expr: sum(up{job="lockd"}) <= count(up{job="lockd"}) / 2
+        expr: cluster:up:minority
         for: 1m
         labels: {severity: page}
         annotations:
@@ -29,9 +63,16 @@ groups:
           description: "The cluster needs a majority of its nodes. Nodes that respond: {{ $value }}."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnomajority"
 
-      - alert: LockdAcquiresFail
+      # Exists while requests may fail without being counted.
+      - record: cluster:up:outage
+        expr: group(group:lockd_group_has_leader:none or cluster:up:minority or absent(up{job="lockd"}))
+
+      - record: cluster:lockd_acquires_total:failing
         expr: |
           sum(rate(lockd_acquires_total{outcome=~"unavailable|unknown"}[3m])) / sum(rate(lockd_acquires_total[3m])) > 0.05
+          or cluster:lockd_acquires_total:failing and cluster:up:outage
+      - alert: LockdAcquiresFail
+        expr: cluster:lockd_acquires_total:failing
         for: 5m
         labels: {severity: page}
         annotations:
@@ -39,8 +80,12 @@ groups:
           description: "{{ $value | humanizePercentage }} of all acquires fail with unavailable or outcome_unknown."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdacquiresfail"
 
+      - record: instance:up:down
+        expr: |
+          up{job="lockd"} == 0
+          or instance:up:down and on (instance) instance:up:silent
       - alert: LockdNodeDown
-        expr: up{job="lockd"} == 0
+        expr: instance:up:down
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -49,14 +94,15 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnodedown"
 
       # A target that has left service discovery has no "up" at all. The other nodes report it as a peer until it is
-      # removed from the cluster. The last line leaves failing targets to LockdNodeDown.
-      - alert: LockdNodeMissing
+      # removed from the cluster. The comparison leaves failing targets to LockdNodeDown.
+      - record: peer:lockd_node_info:missing
         expr: |
           group by (peer) (lockd_peer_connected)
             unless on (peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
-          and on ()
-            count(group by (peer) (lockd_peer_connected or label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")))
-            > count(up{job="lockd"})
+            and on () cluster:lockd_node_info:members > count(up{job="lockd"})
+          or peer:lockd_node_info:missing unless on () lockd_node_info
+      - alert: LockdNodeMissing
+        expr: peer:lockd_node_info:missing
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -73,8 +119,12 @@ groups:
           description: "The job {{ $labels.job }} has no targets. The cluster may be gone, and no other alert can tell."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdallnodesmissing"
 
+      - record: group:lockd_group_term:unstable
+        expr: |
+          delta(max by (group) (lockd_group_term)[15m:1m]) > 10
+          or group:lockd_group_term:unstable and on (group) group:lockd_group_leading:silent
       - alert: LockdElections
-        expr: delta(max by (group) (lockd_group_term)[15m:1m]) > 10
+        expr: group:lockd_group_term:unstable
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -82,19 +132,30 @@ groups:
           description: "There were {{ $value | humanize }} elections in group {{ $labels.group }} within 15 minutes. Each one briefly stalls the group."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdelections"
 
-      # Only for peers that Prometheus can reach: LockdNodeDown tells of the others.
+      # Only for peers that Prometheus can reach: LockdNodeDown reports the others. Every crash looks like this until
+      # the next scrape of the crashed node, so only an alert that already fires is kept.
+      - record: instance_peer:lockd_peer_connected:broken
+        expr: |
+          lockd_peer_connected == 0 and on (peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
+          or instance_peer:lockd_peer_connected:broken
+            and on (instance, peer) ALERTS{alertname="LockdPeerUnreachable", alertstate="firing"}
+            and (lockd_peer_connected == 0
+              or instance_peer:lockd_peer_connected:broken and on (instance) instance:up:silent)
       - alert: LockdPeerUnreachable
-        expr: lockd_peer_connected == 0 and on (peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
+        expr: instance_peer:lockd_peer_connected:broken
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "lockd node {{ $labels.instance }} cannot reach {{ $labels.peer }}"
-          description: "Both nodes are up, but {{ $labels.instance }} has no connection to {{ $labels.peer }}."
+          description: "{{ $labels.instance }} lost its connection to {{ $labels.peer }} while both nodes were up."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdpeerunreachable"
 
-      # LockdSlowDisk sees only writes that have returned.
+      - record: instance:lockd_disk_stall_seconds:long
+        expr: |
+          lockd_disk_stall_seconds >= 10
+          or instance:lockd_disk_stall_seconds:long and on (instance) instance:up:silent
       - alert: LockdDiskStalled
-        expr: lockd_disk_stall_seconds >= 10
+        expr: instance:lockd_disk_stall_seconds:long
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -102,8 +163,14 @@ groups:
           description: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskstalled"
 
+      # The histogram has only writes that have returned. LockdDiskStalled reports the others.
+      - record: instance:lockd_fsync_duration_seconds:slow
+        expr: |
+          histogram_quantile(0.99, sum by (instance, le) (rate(lockd_fsync_duration_seconds_bucket[5m]))) > 0.1
+          or instance:lockd_fsync_duration_seconds:slow
+            and on (instance) (instance:up:silent or lockd_disk_stall_seconds >= 1)
       - alert: LockdSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(lockd_fsync_duration_seconds_bucket[5m]))) > 0.1
+        expr: instance:lockd_fsync_duration_seconds:slow
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -112,9 +179,13 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdslowdisk"
 
       # The label namespace is empty except for --metrics-namespaces.
-      - alert: LockdHoldersDie
+      - record: namespace:lockd_releases_total:expiring
         expr: |
-          sum by (namespace) (rate(lockd_releases_total{reason="expired"}[10m])) / sum by (namespace) (rate(lockd_releases_total[10m])) > 0.1
+          sum by (namespace) (rate(lockd_releases_total{reason="expired"}[10m]))
+            / sum by (namespace) (rate(lockd_releases_total[10m])) > 0.1
+          or namespace:lockd_releases_total:expiring and on () cluster:up:outage
+      - alert: LockdHoldersDie
+        expr: namespace:lockd_releases_total:expiring
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -122,8 +193,12 @@ groups:
           description: "{{ $value | humanizePercentage }} of the locks are not released by their holders, but expire. Others wait for these locks until then."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdholdersdie"
 
+      - record: group:lockd_oldest_intent_seconds:long
+        expr: |
+          max by (group) (lockd_oldest_intent_seconds) > 120
+          or group:lockd_oldest_intent_seconds:long and on (group) group:lockd_group_leading:silent
       - alert: LockdMultilockStuck
-        expr: max by (group) (lockd_oldest_intent_seconds) > 120
+        expr: group:lockd_oldest_intent_seconds:long
         for: 1m
         labels: {severity: page}
         annotations:
@@ -131,9 +206,13 @@ groups:
           description: "Locks in group {{ $labels.group }} have been reserved for {{ $value | humanizeDuration }}, and nobody can take them."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdmultilockstuck"
 
-      # Remove this rule if programs wait on purpose until another one dies.
+      # Remove this alert if programs wait on purpose until another one dies.
+      - record: group:lockd_oldest_wait_seconds:long
+        expr: |
+          max by (group) (lockd_oldest_wait_seconds) > 300
+          or group:lockd_oldest_wait_seconds:long and on (group) group:lockd_group_leading:silent
       - alert: LockdLongWait
-        expr: max by (group) (lockd_oldest_wait_seconds) > 300
+        expr: group:lockd_oldest_wait_seconds:long
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -141,8 +220,13 @@ groups:
           description: "The oldest request in group {{ $labels.group }} has waited for {{ $value | humanizeDuration }}."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdlongwait"
 
+      # Only the leader of group 0 searches for deadlocks, and it needs the other leaders. All other nodes report 0.
+      - record: cluster:lockd_deadlocks:found
+        expr: |
+          max(lockd_deadlocks) > 0
+          or cluster:lockd_deadlocks:found and on () (cluster:up:outage or group:lockd_group_leading:silent{group="0"})
       - alert: LockdDeadlock
-        expr: max(lockd_deadlocks) > 0
+        expr: cluster:lockd_deadlocks:found
         for: 1m
         labels: {severity: ticket}
         annotations:
@@ -151,8 +235,13 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockddeadlock"
 
       # The node that has served the last backup may be down or gone, so its earlier values count too.
+      - record: cluster:lockd_last_backup_timestamp_seconds:old
+        expr: |
+          max(max_over_time(lockd_last_backup_timestamp_seconds[2d])) < time() - 2 * 86400
+          or cluster:lockd_last_backup_timestamp_seconds:old
+            unless max(max_over_time(lockd_last_backup_timestamp_seconds[2d])) >= time() - 2 * 86400
       - alert: LockdNoBackup
-        expr: max(max_over_time(lockd_last_backup_timestamp_seconds[2d])) < time() - 2 * 86400
+        expr: cluster:lockd_last_backup_timestamp_seconds:old
         for: 1h
         labels: {severity: ticket}
         annotations:
@@ -160,26 +249,45 @@ groups:
           description: "{{ if $value }}The last complete backup was made at {{ $value | humanizeTimestamp }}.{{ else }}There has never been a complete backup.{{ end }}"
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnobackup"
 
+      # Prometheus cannot scrape a node whose certificate has expired.
+      - record: instance_use:lockd_tls_certificate_expires_seconds:soon
+        expr: |
+          lockd_tls_certificate_expires_seconds < time() + 14 * 86400
+          or instance_use:lockd_tls_certificate_expires_seconds:soon and on (instance) instance:up:silent
       - alert: LockdCertificateExpires
-        expr: lockd_tls_certificate_expires_seconds - time() < 14 * 86400
+        expr: instance_use:lockd_tls_certificate_expires_seconds:soon - time()
         for: 1h
         labels: {severity: ticket}
         annotations:
           summary: "A certificate of lockd node {{ $labels.instance }} expires soon"
-          description: "The certificate of {{ $labels.instance }} for {{ $labels.use }} is valid for {{ $value | humanizeDuration }}."
+          description: "The certificate of {{ $labels.instance }} for {{ $labels.use }} {{ if gt $value 0.0 }}is valid for {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdcertificateexpires"
 
+      # The gauge omits a token as soon as it has expired, and nothing shows whether its caller gets a new one later. An
+      # alert that fires until the expiry, give or take a minute between the clocks, therefore stays for another day.
+      - record: cluster:lockd_access_token_expires_seconds:soon
+        expr: |
+          min(lockd_access_token_expires_seconds) < time() + 14 * 86400
+          or cluster:lockd_access_token_expires_seconds:soon unless on () lockd_access_token_expires_seconds
+          or time() - 86400 < cluster:lockd_access_token_expires_seconds:soon < time() + 60
+            and on () ALERTS{alertname="LockdTokenExpires", alertstate="firing"}
       - alert: LockdTokenExpires
-        expr: min(lockd_access_token_expires_seconds) - time() < 14 * 86400
+        expr: cluster:lockd_access_token_expires_seconds:soon - time()
         for: 1h
         labels: {severity: ticket}
         annotations:
           summary: "A lockd access token expires soon"
-          description: "A caller's last token expires in {{ $value | humanizeDuration }}. lockd access list shows which."
+          description: "A caller's last token {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}. lockd access list shows which."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdtokenexpires"
 
+      # The gauge is NaN while the disk fails or stalls, and every comparison with NaN is false.
+      - record: instance:lockd_store_free_bytes:low
+        expr: |
+          lockd_store_free_bytes < 2 * 1024 * 1024 * 1024
+          or instance:lockd_store_free_bytes:low and on (instance) (up{job="lockd"} or instance:up:silent)
+            unless lockd_store_free_bytes >= 0
       - alert: LockdDiskFull
-        expr: lockd_store_free_bytes < 2 * 1024 * 1024 * 1024
+        expr: instance:lockd_store_free_bytes:low
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -188,8 +296,12 @@ groups:
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskfull"
 
       # A node at its limit has room for a moment whenever locks are released, which must not reset the alert.
+      - record: instance:lockd_node_budget_full:recent
+        expr: |
+          max_over_time(lockd_node_budget_full[2m]) == 1
+          or instance:lockd_node_budget_full:recent and on (instance) instance:up:silent
       - alert: LockdMemoryBudgetFull
-        expr: max_over_time(lockd_node_budget_full[2m]) == 1
+        expr: instance:lockd_node_budget_full:recent
         for: 5m
         labels: {severity: page}
         annotations:

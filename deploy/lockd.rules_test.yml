@@ -1,6 +1,7 @@
 # promtool test rules lockd.rules_test.yml
 #
 # Each alert has a series that lets it fire and one that does not, or is silent first and fires later.
+# metrics/promtool_test.go checks that no alert clears when its trouble gets worse.
 rule_files: [lockd.rules.yml]
 evaluation_interval: 15s
 
@@ -79,6 +80,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdAllNodesMissing",alertstate="firing",job="lockd",severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="LockdNodeMissing",alertstate="firing",peer="n2",severity="ticket"}', value: 1}
 
   - name: a node is removed from the cluster, and its pod is deleted
     interval: 1m
@@ -90,6 +92,51 @@ tests:
       - {series: 'lockd_peer_connected{instance="n1",peer="n2"}', values: "1x5 stale"}
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 20m
+
+  - name: a node exits with a full disk, and is removed from the cluster and the targets
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",instance="n1"}', values: "1x30"}
+      - {series: 'lockd_node_info{instance="n1",node="n1"}', values: "1x30"}
+      - {series: 'up{job="lockd",instance="n2"}', values: "1x30"}
+      - {series: 'lockd_node_info{instance="n2",node="n2"}', values: "1x30"}
+      - {series: 'up{job="lockd",instance="n3"}', values: "1x2 0x17 stale"}
+      - {series: 'lockd_store_free_bytes{instance="n3"}', values: "1e9x2 stale"}
+      - {series: 'lockd_peer_connected{instance="n1",peer="n3"}', values: "1x2 0x17 stale"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="LockdDiskFull"}', value: 1}
+          - {labels: '{alertname="LockdNodeDown"}', value: 1}
+      - expr: ALERTS
+        eval_time: 21m
+
+  - name: a group with a long wait is removed
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_groups', values: "2x5 1x5"}
+      - {series: 'lockd_group_leading{group="0"}', values: "1x10"}
+      - {series: 'lockd_group_leading{group="1"}', values: "1x5 stale"}
+      - {series: 'lockd_oldest_wait_seconds{group="1"}', values: "400x5 stale"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="LockdLongWait"}', value: 1}
+      - expr: ALERTS
+        eval_time: 6m
+
+  - name: a node crashes, and its peer reports that before Prometheus notices
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_peer_connected{instance="n1",peer="n2"}', values: "1 0x20"}
+      - {series: 'lockd_node_info{instance="n2",node="n2"}', values: "1 1 stale"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="LockdPeerUnreachable",alertstate="firing"}[20m])
         eval_time: 20m
 
   - name: each pod in turn is replaced, and is no target for four minutes
@@ -263,6 +310,30 @@ tests:
         eval_time: 170m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdTokenExpires",alertstate="firing",severity="ticket"}', value: 1}
+
+  - name: a token that was made for half an hour expires
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_access_token_expires_seconds', values: "1800x29 1e7x60"}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 31m
+
+  - name: a token expires after its alert has fired
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_access_token_expires_seconds', values: "4200x69 1e7x60"}
+    alert_rule_test:
+      - alertname: LockdTokenExpires
+        eval_time: 90m
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: A lockd access token expires soon
+              description: A caller's last token has expired. lockd access list shows which.
+              runbook_url: /user/runbook.html#lockdtokenexpires
 
   - name: disks with 1 GB and 10 GB left
     interval: 15s
