@@ -67,18 +67,65 @@ groups:
       - record: cluster:up:outage
         expr: group(group:lockd_group_has_leader:none or cluster:up:minority or absent(up{job="lockd"}))
 
-      - record: cluster:lockd_acquires_total:failing
+      # The next two rules leave out what is a caller's own fault, so that no stranger can raise or hide a page.
+      #
+      # A restart fails a few acquires, so failures must be common, or be all that a quiet cluster has done. A full table
+      # is different: it refuses the same callers every time, however many others are served. One refusal is enough
+      # while a table stays full.
+      - record: cluster:lockd_acquire_results_total:failing
         expr: |
-          sum(rate(lockd_acquires_total{outcome=~"unavailable|unknown"}[3m])) / sum(rate(lockd_acquires_total[3m])) > 0.05
-          or cluster:lockd_acquires_total:failing and cluster:up:outage
+          sum(increase(lockd_acquire_results_total{result=~"full|overloaded|unavailable|unknown"}[3m]))
+            > 0.05 * sum(increase(lockd_acquire_results_total{result!~"cancelled|rejected|denied|throttled"}[3m]))
+          or sum(increase(lockd_acquire_results_total{result=~"full|overloaded|unavailable|unknown"}[15m])) > 0
+            unless sum(increase(lockd_acquire_results_total{result=~"granted|held"}[15m])) > 0
+          or sum(increase(lockd_acquire_results_total{result="full"}[3m])) > 0
+          or cluster:lockd_acquire_results_total:failing and cluster:up:outage
       - alert: LockdAcquiresFail
-        expr: cluster:lockd_acquires_total:failing
+        expr: cluster:lockd_acquire_results_total:failing
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "lockd acquires are failing"
-          description: "{{ $value | humanizePercentage }} of all acquires fail with unavailable or outcome_unknown."
+          description: "About {{ $value | printf \"%.0f\" }} recent acquires have failed, because lockd was full, overloaded or unavailable."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdacquiresfail"
+
+      # Holders that have lost their locks stop renewing, so the rule looks further back if locks have expired.
+      - record: cluster:lockd_renewal_results_total:failing
+        expr: |
+          sum(rate(lockd_renewal_results_total{result=~"full|overloaded|unavailable|unknown"}[3m]))
+            / sum(rate(lockd_renewal_results_total{result!~"not_found|rejected|denied|throttled"}[3m])) > 0.05
+          or sum(rate(lockd_renewal_results_total{result=~"full|overloaded|unavailable|unknown"}[10m]))
+            / sum(rate(lockd_renewal_results_total{result!~"not_found|rejected|denied|throttled"}[10m])) > 0.05
+            and sum(rate(lockd_releases_total{reason="expired"}[10m])) > 0
+          or cluster:lockd_renewal_results_total:failing and cluster:up:outage
+      - alert: LockdRenewalsFail
+        expr: cluster:lockd_renewal_results_total:failing
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "lockd renewals are failing"
+          description: "{{ $value | humanizePercentage }} of all renewals fail. Holders that cannot renew stop their jobs."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdrenewalsfail"
+
+      # The counters cannot tell a stranger from a fleet whose token has expired, so this is a ticket. The last condition
+      # finds a fleet that is denied beside a much busier one.
+      - record: result:lockd_acquire_results_total:refused
+        expr: |
+          sum by (result) (increase(lockd_acquire_results_total{result=~"rejected|denied|throttled"}[5m]))
+            > 0.05 * scalar(sum(increase(lockd_acquire_results_total[5m])))
+          or sum by (result) (increase(lockd_renewal_results_total{result=~"rejected|denied|throttled"}[5m]))
+            > 0.05 * scalar(sum(increase(lockd_renewal_results_total[5m])))
+          or sum by (result) (increase(lockd_acquire_results_total{result="denied"}[5m]))
+            + sum by (result) (increase(lockd_renewal_results_total{result="denied"}[5m])) > 20
+          or result:lockd_acquire_results_total:refused and on () cluster:up:outage
+      - alert: LockdCallersRefused
+        expr: result:lockd_acquire_results_total:refused
+        for: 3m
+        labels: {severity: ticket}
+        annotations:
+          summary: "lockd refuses its callers' requests"
+          description: "About {{ $value | printf \"%.0f\" }} acquires or renewals were {{ $labels.result }} within 5 minutes."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdcallersrefused"
 
       - record: instance:up:down
         expr: |

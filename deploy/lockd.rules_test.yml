@@ -159,9 +159,9 @@ tests:
     interval: 15s
     input_series:
       - *target
-      - {series: 'lockd_acquires_total{outcome="granted"}', values: "0+100x200"}
-      - {series: 'lockd_acquires_total{outcome="held"}', values: "0+100x200"}
-      - {series: 'lockd_acquires_total{outcome="unavailable"}', values: "0x40 0+50x8 400x52 400+50x100"}
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+100x200"}
+      - {series: 'lockd_acquire_results_total{result="held"}', values: "0+100x200"}
+      - {series: 'lockd_acquire_results_total{result="unavailable"}', values: "0x40 0+50x8 400x52 400+50x100"}
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[25m])
         eval_time: 25m
@@ -169,6 +169,129 @@ tests:
         eval_time: 35m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
+
+  - name: a full group refuses one acquire a minute, while others grant thousands
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+5000x10"}
+      - {series: 'lockd_acquire_results_total{result="full"}', values: "0+1x10"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
+
+  - name: a table is full for a moment
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+5000x15"}
+      - {series: 'lockd_acquire_results_total{result="full"}', values: "0 0 9x13"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[15m])
+        eval_time: 15m
+
+  - name: the only acquire of a quiet cluster fails, and a later one is granted
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0x9 1x3"}
+      - {series: 'lockd_acquire_results_total{result="unavailable"}', values: "0 0 1x11"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+
+  - name: a stranger's flood of 401s does not hide an overload
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+100x10"}
+      - {series: 'lockd_acquire_results_total{result="overloaded"}', values: "0+50x10"}
+      - {series: 'lockd_acquire_results_total{result="denied"}', values: "0+100000x10"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 7m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
+          - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="denied",severity="ticket"}', value: 1}
+
+  - name: a stranger's 401s and a broken script's 400s are all that a cluster gets
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="denied"}', values: "0+100x10"}
+      - {series: 'lockd_acquire_results_total{result="rejected"}', values: "0+100x10"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="denied",severity="ticket"}', value: 1}
+          - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="rejected",severity="ticket"}', value: 1}
+
+  - name: a busy cluster refuses a few callers now and then
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+5000x10"}
+      - {series: 'lockd_acquire_results_total{result="denied"}', values: "0+1x10"}
+      - {series: 'lockd_acquire_results_total{result="throttled"}', values: "0+50x10"}
+      - {series: 'lockd_renewal_results_total{result="renewed"}', values: "0+500x10"}
+      - {series: 'lockd_renewal_results_total{result="not_found"}', values: "0+500x10"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[10m])
+        eval_time: 10m
+
+  - name: a fleet cannot renew with its token, beside a much busier one
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="denied"}', values: "0x10"}
+      - {series: 'lockd_renewal_results_total{result="renewed"}', values: "0+50000x10"}
+      - {series: 'lockd_renewal_results_total{result="denied"}', values: "0+10x10"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="denied",severity="ticket"}', value: 1}
+
+  - name: three hosts start their nightly job with an expired token
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="denied"}', values: "0 0 3x8"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdCallersRefused",alertstate="firing",result="denied",severity="ticket"}', value: 1}
+
+  - name: renewals fail for a minute, and no lock is lost
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_renewal_results_total{result="renewed"}', values: "0+100x15"}
+      - {series: 'lockd_renewal_results_total{result="unavailable"}', values: "0 0 200x13"}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[15m])
+        eval_time: 15m
+
+  - name: renewals fail for a minute, after which their holders have given up
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_renewal_results_total{result="renewed"}', values: "0 100x9"}
+      - {series: 'lockd_renewal_results_total{result="unavailable"}', values: "0 0 200x8"}
+      - {series: 'lockd_releases_total{reason="expired"}', values: "0 0 20x8"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdRenewalsFail",alertstate="firing",severity="page"}', value: 1}
 
   - name: nodes are restarted one after the other, and a group changes its leader each minute
     interval: 15s

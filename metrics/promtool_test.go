@@ -75,7 +75,8 @@ func healthyScrapes(now float64) scrapes {
 			`lockd_fsync_duration_seconds_bucket{le="1"}`:       now,
 			`lockd_fsync_duration_seconds_bucket{le="+Inf"}`:    now,
 			`lockd_releases_total{reason="released"}`:           now,
-			`lockd_acquires_total{outcome="granted"}`:           now,
+			`lockd_acquire_results_total{result="granted"}`:     now,
+			`lockd_renewal_results_total{result="renewed"}`:     now,
 		}
 		for _, group := range []string{`{group="0"}`, `{group="1"}`} {
 			s[node]["lockd_group_has_leader"+group] = 1
@@ -165,7 +166,9 @@ var troubles = map[string]struct{ cause, worse change }{
 		},
 	},
 	"LockdNoMajority":      {cause: func(s scrapes, _ float64) { s.stop("n1", "n2") }},
-	"LockdAcquiresFail":    {cause: growOnN1(`lockd_acquires_total{outcome="unavailable"}`)},
+	"LockdAcquiresFail":    {cause: growOnN1(`lockd_acquire_results_total{result="unavailable"}`)},
+	"LockdRenewalsFail":    {cause: growOnN1(`lockd_renewal_results_total{result="unavailable"}`)},
+	"LockdCallersRefused":  {cause: growOnN1(`lockd_acquire_results_total{result="denied"}`)},
 	"LockdNodeDown":        {cause: func(s scrapes, _ float64) { s.stop("n1") }},
 	"LockdNodeMissing":     {cause: func(s scrapes, _ float64) { s.dropTargets("n2") }},
 	"LockdAllNodesMissing": {cause: func(s scrapes, _ float64) { s.dropTargets("n1", "n2", "n3") }},

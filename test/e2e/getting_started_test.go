@@ -50,25 +50,16 @@ func (m *guideMachine) runAsCron(t *testing.T, line string) string {
 	return string(output)
 }
 
-// The guide leads from a checkout to three secured nodes, and a job that one of two hosts runs while a node is down.
-func TestGettingStarted(t *testing.T) {
-	t.Parallel()
-	blocks := manual.Blocks(t, "docs/getting-started.md", "")
-	next := func() *manual.Block {
-		b := blocks[0]
-		blocks = blocks[1:]
-		return b
-	}
+// guideCluster is the cluster of docs/getting-started.md, on loopback addresses.
+type guideCluster struct {
+	n1 *guideMachine
+	// newMachine returns another machine on which lockd is installed.
+	newMachine func(replacements ...string) *guideMachine
+}
 
-	binary := filepath.Join(t.TempDir(), "lockd")
-	// With -trimpath, the build shares its cache with those of the image and the package. Without a cache it can take
-	// longer than a manual.Shell waits.
-	build := exec.Command("bash", "-e", "-c", strings.Replace(next().Text(), "-o lockd", "-trimpath -o "+binary, 1))
-	build.Dir = manual.Root(t)
-	if output, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("the build: %v\n%s", err, output)
-	}
-
+// startGuideCluster follows the steps 2 and 3 of the guide. install installs the binary in a machine's home directory.
+func startGuideCluster(t *testing.T, binary string, install func(*guideMachine)) guideCluster {
+	t.Helper()
 	var addresses, listen []string
 	for i := 1; i <= 3; i++ {
 		onMachine := func() string {
@@ -79,32 +70,52 @@ func TestGettingStarted(t *testing.T) {
 		listen = append(listen, rest)
 		addresses = append(addresses, fmt.Sprintf("10.0.0.%d:8080", i), rest, fmt.Sprintf("10.0.0.%d:7080", i), peer)
 	}
-	install := next()
 	newMachine := func(replacements ...string) *guideMachine {
 		m := newGuideMachine(t, binary, append(replacements, addresses...)...)
-		m.Run(install)
+		install(m)
 		return m
 	}
 
 	n1 := newMachine("--listen :8080 --peer-listen 10.0.0.1:7080",
 		"--listen "+listen[0]+" --peer-listen "+addresses[3])
-	n1.Run(next())
+	n1.Run(manual.Blocks(t, "docs/getting-started.md", "2. Start the first node")...)
 	n1.Script("export LOCKD_ADDR=" + listen[0]) // in place of the default port
 	n1.Script("until lockd health --secure --listen " + listen[0] + "; do kill -0 $!; sleep 0.1; done")
-	invitation := regexp.MustCompile(`lockdj_\S+`).FindString(n1.Run(next()))
-	for _, rest := range listen[1:] {
-		newMachine("--listen :8080", "--listen "+rest, "lockdj_…", invitation).Run(next())
+
+	blocks := manual.Blocks(t, "docs/getting-started.md", "3. Add the other nodes")
+	invite, joins, status := blocks[0], blocks[1:3], blocks[3]
+	invitation := regexp.MustCompile(`lockdj_\S+`).FindString(n1.Run(invite))
+	for i, rest := range listen[1:] {
+		newMachine("--listen :8080", "--listen "+rest, "lockdj_…", invitation).Run(joins[i])
 	}
-	status := next()
 	proc.Eventually(t, proc.Patience, "the cluster tolerates a failure", func() bool {
 		return strings.Contains(n1.Run(status), "tolerates the failure of 1 node")
 	})
-	n1.Run(next())
+	return guideCluster{n1, newMachine}
+}
 
-	check, crontab := next(), next().Text()
+// The guide leads from a checkout to three secured nodes, and a job that one of two hosts runs while a node is down.
+func TestGettingStarted(t *testing.T) {
+	t.Parallel()
+	installation := manual.Blocks(t, "docs/getting-started.md", "1. Install lockd")
+	binary := filepath.Join(t.TempDir(), "lockd")
+	// With -trimpath, the build shares its cache with those of the image and the package. Without a cache it can take
+	// longer than a manual.Shell waits.
+	script := strings.Replace(installation[0].Text(), "-o lockd", "-trimpath -o "+binary, 1)
+	build := exec.Command("bash", "-e", "-c", script)
+	build.Dir = manual.Root(t)
+	if output, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("the build: %v\n%s", err, output)
+	}
+	c := startGuideCluster(t, binary, func(m *guideMachine) { m.Run(installation[1]) })
+	n1 := c.n1
+	n1.Run(manual.Blocks(t, "docs/getting-started.md", "4. Create a token for the job")...)
+
+	job := manual.Blocks(t, "docs/getting-started.md", "5. Schedule the job")
+	check, crontab := job[0], job[1].Text()
 	var hosts []*guideMachine
 	for range 2 {
-		host := newMachine()
+		host := c.newMachine()
 		host.Script("cp -r '" + n1.home + "/lockd-client' .")
 		host.Run(check)
 		if err := os.WriteFile(host.bin+"/report", []byte("#!/bin/sh\necho reported\n"), 0o700); err != nil {
