@@ -69,9 +69,8 @@ groups:
 
       # The next two rules leave out what is a caller's own fault, so that no stranger can raise or hide a page.
       #
-      # A restart fails a few acquires, so failures must be common, or be all that a quiet cluster has done. A full table
-      # is different: it refuses the same callers every time, however many others are served. One refusal is enough
-      # while a table stays full.
+      # A restart fails a few acquires, so failures must be common, or be all that a quiet cluster has done. A full
+      # table is different: it refuses the same callers every time, however many others are served.
       - record: cluster:lockd_acquire_results_total:failing
         expr: |
           sum(increase(lockd_acquire_results_total{result=~"full|overloaded|unavailable|unknown"}[3m]))
@@ -107,8 +106,8 @@ groups:
           description: "{{ $value | humanizePercentage }} of all renewals fail. Holders that cannot renew stop their jobs."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdrenewalsfail"
 
-      # The counters cannot tell a stranger from a fleet whose token has expired, so this is a ticket. The last condition
-      # finds a fleet that is denied beside a much busier one.
+      # The counters cannot tell a stranger from a fleet whose token has expired, so this is a ticket. The third
+      # condition finds a fleet that is denied beside a much busier one.
       - record: result:lockd_acquire_results_total:refused
         expr: |
           sum by (result) (increase(lockd_acquire_results_total{result=~"rejected|denied|throttled"}[5m]))

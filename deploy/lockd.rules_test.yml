@@ -402,18 +402,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdDeadlock",alertstate="firing",severity="ticket"}', value: 1}
 
-  # The clock of these tests begins at 0, so the backups were made 40 and 46 hours before that.
+  # The clock of these tests begins at 0, so the backups were made 47 and 47.5 hours before that.
   - name: the node with the last backup goes away, and nobody makes another one
     interval: 1m
     input_series:
       - *target
-      - {series: 'lockd_last_backup_timestamp_seconds{instance="n1"}', values: "-165600x300"}
-      - {series: 'lockd_last_backup_timestamp_seconds{instance="n2"}', values: "-144000x10"}
+      - {series: 'lockd_last_backup_timestamp_seconds{instance="n1"}', values: "-171000x130"}
+      - {series: 'lockd_last_backup_timestamp_seconds{instance="n2"}', values: "-169200x10"}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
-        eval_time: 8h
+        eval_time: 110m
       - expr: ALERTS{alertstate="firing"}
-        eval_time: 10h
+        eval_time: 130m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdNoBackup",alertstate="firing",severity="ticket"}', value: 1}
 

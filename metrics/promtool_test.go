@@ -160,8 +160,9 @@ var troubles = map[string]struct{ cause, worse change }{
 	"LockdNoLeader": {
 		cause: func(s scrapes, _ float64) { s.loseLeaders() },
 		worse: func(s scrapes, _ float64) { // no replica of group 1 is left
+			isOfGroup := func(series string, _ float64) bool { return strings.Contains(series, `group="1"`) }
 			for _, samples := range s {
-				maps.DeleteFunc(samples, func(series string, _ float64) bool { return strings.Contains(series, `group="1"`) })
+				maps.DeleteFunc(samples, isOfGroup)
 			}
 		},
 	},
@@ -215,10 +216,16 @@ func TestNoAlertClearsWhenItsTroubleGetsWorse(t *testing.T) {
 			aggravations["its own aggravation"] = trouble.worse
 		}
 		for _, name := range slices.Sorted(maps.Keys(aggravations)) {
-			tests = append(tests, worseningTest(t, r, name, trouble.cause, aggravations[name]))
+			tests = append(tests, worseningTest(t, r, name, trouble.cause, aggravations[name], lookBack))
+		}
+		if r.Alert == "LockdNoBackup" { // it remembers backups for two days
+			const name = "all nodes are down"
+			tests = append(tests, worseningTest(t, r, name, trouble.cause, outages[name], 49*time.Hour))
 		}
 	}
-	text, err := yaml.Marshal(object{"rule_files": []string{rules}, "evaluation_interval": step.String(), "tests": tests})
+	text, err := yaml.Marshal(object{
+		"rule_files": []string{rules}, "evaluation_interval": step.String(), "tests": tests,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,18 +239,20 @@ func TestNoAlertClearsWhenItsTroubleGetsWorse(t *testing.T) {
 type object = map[string]any
 
 // step is the interval of scrapes and evaluations in a worseningTest.
-const step = time.Minute
+const step = 2 * time.Minute
 
-// worseningTest returns a test for promtool with three phases: trouble, worse trouble, and health.
-func worseningTest(t *testing.T, r alertRule, name string, cause, worse change) object {
-	const phase = 20 * time.Minute // longer than the ranges in which the rules look for trouble
+// lookBack is longer than the ranges in which the rules look for trouble.
+const lookBack = 20 * time.Minute
+
+// worseningTest returns a test for promtool with three phases: trouble, worse trouble for some time, and health.
+func worseningTest(t *testing.T, r alertRule, name string, cause, worse change, phase time.Duration) object {
 	delay, err := time.ParseDuration(r.For)
 	if err != nil {
 		t.Fatal(err)
 	}
-	firesBy := delay + 3*step
+	firesBy := delay.Truncate(step) + 3*step
 	worseUntil := firesBy + phase
-	end := worseUntil + phase
+	end := worseUntil + lookBack
 
 	values := make(map[string][]string) // by time series
 	for now := time.Duration(0); now <= end; now += step {
@@ -283,7 +292,8 @@ func worseningTest(t *testing.T, r alertRule, name string, cause, worse change) 
 	evaluations := fmt.Sprintf("count_over_time(%s[%.0fs])", firing, phase.Seconds()-1)
 	return object{"interval": step.String(), "input_series": input, "promql_expr_test": []object{
 		check(firesBy, "group("+firing+")", 1),
-		check(worseUntil, fmt.Sprintf("count(%s offset %s unless %s == %d)", firing, phase, evaluations, phase/step), 0),
+		check(worseUntil, fmt.Sprintf("count(%s offset %.0fs unless %s == %d)",
+			firing, phase.Seconds(), evaluations, phase/step), 0),
 		check(end, "count(ALERTS)", 0),
 	}}
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -148,13 +149,12 @@ func runOutOfDisk(l *alertLab) {
 	}
 	c := l.client()
 	c.Metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
-	var stops []func()
 	for i := range 8 {
-		stops = append(stops, l.repeat(0, func(ctx context.Context) {
+		l.repeat(0, func(ctx context.Context) {
 			if held, err := c.Lock(ctx, lockclient.Exclusive(fmt.Sprint("jobs/", i))); err == nil {
 				_ = held.Unlock() // fails when the node exits
 			}
-		}))
+		})
 	}
 	n.AwaitExit(proc.Patience)
 	l.requireKept(allNodesAreDown, "LockdDiskFull")
@@ -162,9 +162,6 @@ func runOutOfDisk(l *alertLab) {
 	resize("4g")
 	l.restart(n)
 	l.awaitClear("LockdDiskFull", 0)
-	for _, stop := range stops {
-		stop()
-	}
 }
 
 func runFaultyJobs(l *alertLab) {
@@ -172,23 +169,28 @@ func runFaultyJobs(l *alertLab) {
 	l.lockd("acquire", "--ttl", "1s", "jobs/forgotten")
 	l.awaitPending("LockdHoldersDie", 0)
 
-	c := l.client()
-	var stops []func()
-	holderOfA, holderOfB := l.lockd("acquire", "--ttl", "1h", "jobs/a"), l.lockd("acquire", "--ttl", "1h", "jobs/b")
-	for lock, lease := range map[string]string{"b": holderOfA, "a": holderOfB} {
-		stops = append(stops, l.repeat(time.Second, func(ctx context.Context) {
-			_ = c.Do(ctx, lockclient.Request{Method: "POST", Path: acquirePath("jobs", lock),
-				Body: m{"lease": lease, "wait": "5m"}}, nil)
-		}))
+	holderOfA, holderOfB := l.hold("jobs/a"), l.hold("jobs/b")
+	var jobs sync.WaitGroup
+	for lock, holder := range map[string]*lockclient.Lock{"jobs/b": holderOfA, "jobs/a": holderOfB} {
+		c := l.client()
+		jobs.Go(func() {
+			_, err := c.Lock(holder.Context(), lockclient.Exclusive(lock))
+			l.t.Logf("the wait for %s has ended: %v", lock, err)
+		})
 	}
+	unlock := sync.OnceFunc(func() {
+		if err := errors.Join(holderOfA.Unlock(), holderOfB.Unlock()); err != nil {
+			l.t.Error(err)
+		}
+		jobs.Wait()
+	})
+	defer unlock()
 	l.awaitPending("LockdDeadlock", 0)
 	n.Kill()
 	l.requireKept(allNodesAreDown, "LockdDeadlock", "LockdHoldersDie")
 
-	for _, stop := range stops {
-		stop()
-	}
 	l.restart(n)
+	unlock()
 	l.awaitClear("LockdDeadlock", 0)
 	l.work("jobs/nightly")
 	l.awaitClear("LockdHoldersDie", 0)
@@ -292,11 +294,10 @@ func waitLong(l *alertLab) {
 func freezeCoordinator(l *alertLab) {
 	l.start(proc.Options{NodeCount: 2, NodeArgs: []string{"--replicas", "1"}})
 	participant, home := l.Nodes[0], l.Nodes[1]
+	// All groups begin on n1, and then two of them move.
+	l.prometheus.await(fmt.Sprintf("sum(lockd_group_leading{instance=%q}) == 2", instanceOf(home)))
 	free, held := l.namespaceAt(home, "a")+"/free", l.namespaceAt(participant, "b")+"/held"
-	holder, err := l.client().TryLock(l.t.Context(), lockclient.Exclusive(held))
-	if err != nil {
-		l.t.Fatal(err)
-	}
+	holder := l.hold(held)
 	l.background(l.command("run", "--ttl", "1h", free, held, "--", "true"))
 	// After backing off, the multi-lock stays in the queue of the held lock, and reserves it when it is released.
 	l.prometheus.await("sum(min_over_time(lockd_waiters[5s])) > 0 and sum(max_over_time(lockd_intents[5s])) == 0")

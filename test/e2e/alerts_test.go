@@ -195,20 +195,18 @@ func (l *alertLab) lockd(args ...string) string {
 	return strings.TrimSpace(string(stdout))
 }
 
-// background starts a command. stop, or the end of the test, interrupts it and waits for it.
-func (l *alertLab) background(cmd *exec.Cmd) (stop func()) {
+// background starts a command. The end of the test interrupts it and waits for it.
+func (l *alertLab) background(cmd *exec.Cmd) {
 	l.t.Helper()
 	if err := cmd.Start(); err != nil {
 		l.t.Fatal(err)
 	}
-	stop = sync.OnceFunc(func() {
+	l.t.Cleanup(func() {
 		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			l.t.Errorf("%v: %v", cmd.Args, err)
 		}
 		l.t.Logf("%v: %v", cmd.Args[1:], cmd.Wait())
 	})
-	l.t.Cleanup(stop)
-	return stop
 }
 
 // client returns a Go client whose locks outlast any outage of a scenario.
@@ -222,6 +220,16 @@ func (l *alertLab) client() *lockclient.Client {
 		}
 	})
 	return c
+}
+
+// hold takes a free lock with a client of its own.
+func (l *alertLab) hold(lock string) *lockclient.Lock {
+	l.t.Helper()
+	held, err := l.client().TryLock(l.t.Context(), lockclient.Exclusive(lock))
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	return held
 }
 
 // repeat calls f again and again, with a pause, until stop is called or the test ends. f's context ends then.
@@ -242,7 +250,7 @@ func (l *alertLab) repeat(pause time.Duration, f func(context.Context)) (stop fu
 	return stop
 }
 
-// work has a client take and release a lock until stop is called. It ignores failures, which scenarios cause on purpose.
+// work has a client take and release a lock until stop is called. It ignores failures, which the scenarios cause.
 func (l *alertLab) work(lock string) (stop func()) { return l.workAs(l.client(), lock) }
 
 func (l *alertLab) workAs(c *lockclient.Client, lock string) (stop func()) {

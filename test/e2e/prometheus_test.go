@@ -162,7 +162,9 @@ func useEveryFeature(t *testing.T, url string) {
 	proc.PostJSON(url, "/v1/leases/"+first.StringField("lease")+"/keepalive", nil).RequireStatus(t, 200)
 	second := make(chan proc.Response)
 	go func() { second <- proc.PostJSON(url, lock+"/acquire", map[string]any{"wait": "1m"}) }()
-	proc.Eventually(t, proc.Patience, "the second client waits", func() bool { return proc.GetJSON(url, lock).NumberField("queue_length") == 1 })
+	proc.Eventually(t, proc.Patience, "the second client waits", func() bool {
+		return proc.GetJSON(url, lock).NumberField("queue_length") == 1
+	})
 	release(first)
 	release((<-second).RequireStatus(t, 200))
 	backup, err := proc.OpenStream(t.Context(), url, "/v1/cluster/backup", "")
