@@ -70,7 +70,8 @@ groups:
       # The next two rules leave out what is a caller's own fault, so that no stranger can raise or hide a page.
       #
       # A restart fails a few acquires, so failures must be common, or be all that a quiet cluster has done. A full
-      # table is different: it refuses the same callers every time, however many others are served.
+      # table is different: it refuses the same callers every time, however many others are served. One refusal is
+      # enough while a table stays full.
       - record: cluster:lockd_acquire_results_total:failing
         expr: |
           sum(increase(lockd_acquire_results_total{result=~"full|overloaded|unavailable|unknown"}[3m]))
@@ -78,6 +79,7 @@ groups:
           or sum(increase(lockd_acquire_results_total{result=~"full|overloaded|unavailable|unknown"}[15m])) > 0
             unless sum(increase(lockd_acquire_results_total{result=~"granted|held"}[15m])) > 0
           or sum(increase(lockd_acquire_results_total{result="full"}[3m])) > 0
+          or sum(increase(lockd_acquire_results_total{result="full"}[1h])) > 0 and max(lockd_table_usage_ratio) > 0.95
           or cluster:lockd_acquire_results_total:failing and cluster:up:outage
       - alert: LockdAcquiresFail
         expr: cluster:lockd_acquire_results_total:failing
@@ -340,6 +342,22 @@ groups:
           summary: "The disk of lockd node {{ $labels.instance }} is almost full"
           description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node exits when the disk is full."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockddiskfull"
+
+      # Each replica reports the tables of its group. A node's own tables have no group.
+      - record: table:lockd_table_usage_ratio:high
+        expr: |
+          max by (table, group) (lockd_table_usage_ratio{group!=""}) >= 0.8
+          or max by (table, instance) (lockd_table_usage_ratio{group=""}) >= 0.8
+          or table:lockd_table_usage_ratio:high and on (group) group:lockd_group_leading:silent
+          or table:lockd_table_usage_ratio:high and on (instance) instance:up:silent
+      - alert: LockdTableNearlyFull
+        expr: table:lockd_table_usage_ratio:high
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ with $labels.group }}Group {{ . }}{{ else }}Node {{ $labels.instance }}{{ end }} of lockd is nearly full"
+          description: "It uses {{ $value | humanizePercentage }} of its limit for {{ $labels.table }}. At the limit it refuses new work."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdtablenearlyfull"
 
       # A node at its limit has room for a moment whenever locks are released, which must not reset the alert.
       - record: instance:lockd_node_budget_full:recent

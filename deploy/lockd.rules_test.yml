@@ -182,6 +182,23 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
 
+  - name: a full group refuses a single acquire, and has room again after 20 minutes
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_acquire_results_total{result="granted"}', values: "0+5000x22"}
+      - {series: 'lockd_acquire_results_total{result="full"}', values: "0x9 1x12"}
+      - {series: 'lockd_table_usage_ratio{table="locks",group="1",instance="n1"}', values: "1x20 0.5x2"}
+    promql_expr_test:
+      - expr: ALERTS{severity="page"}
+        eval_time: 9m
+      - expr: ALERTS{severity="page"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdAcquiresFail",alertstate="firing",severity="page"}', value: 1}
+      - expr: ALERTS
+        eval_time: 21m
+
   - name: a table is full for a moment
     interval: 1m
     input_series:
@@ -484,3 +501,21 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdMemoryBudgetFull",alertstate="firing",instance="n1",severity="page"}', value: 1}
+
+  - name: tables of groups and nodes at 79 and 85 percent, and a node that goes down with a nearly full one
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'up{job="lockd",instance="n2"}', values: "1x2 0x4"}
+      - {series: 'up{job="lockd",instance="n3"}', values: "1x7"}
+      - {series: 'lockd_table_usage_ratio{table="keys",group="1",instance="n1"}', values: "0.85x7"}
+      - {series: 'lockd_table_usage_ratio{table="keys",group="1",instance="n3"}', values: "0.85x7"}
+      - {series: 'lockd_table_usage_ratio{table="locks",group="1",instance="n1"}', values: "0.79x7"}
+      - {series: 'lockd_table_usage_ratio{table="memory",instance="n1"}', values: "0.79x7"}
+      - {series: 'lockd_table_usage_ratio{table="memory",instance="n2"}', values: "0.85x2 stale"}
+    promql_expr_test:
+      - expr: ALERTS{alertname="LockdTableNearlyFull",alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="LockdTableNearlyFull",alertstate="firing",group="1",severity="ticket",table="keys"}', value: 1}
+          - {labels: 'ALERTS{alertname="LockdTableNearlyFull",alertstate="firing",instance="n2",severity="ticket",table="memory"}', value: 1}

@@ -187,6 +187,7 @@ var troubles = map[string]struct{ cause, worse change }{
 	"LockdCertificateExpires": {cause: setOnN1(`lockd_tls_certificate_expires_seconds{use="rest"}`, 86400)},
 	"LockdDiskFull":           {cause: setOnN1(`lockd_store_free_bytes`, 1e9), worse: hangDisk},
 	"LockdMemoryBudgetFull":   {cause: setOnN1(`lockd_node_budget_full`, 1)},
+	"LockdTableNearlyFull":    {cause: setOnN1(`lockd_table_usage_ratio{table="locks",group="1"}`, 0.9)},
 	"LockdNoBackup": {
 		cause: func(s scrapes, _ float64) { s.setAll(`lockd_last_backup_timestamp_seconds`, -3*86400) },
 		worse: hangDisk,

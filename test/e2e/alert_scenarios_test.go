@@ -39,6 +39,7 @@ var alertScenarios = []alertScenario{
 	{name: "wrong-peer-address", run: advertiseWrongAddress, alerts: []string{"LockdPeerUnreachable"}},
 	{name: "full-disk", run: runOutOfDisk, alerts: []string{"LockdDiskFull"}},
 	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{"LockdDeadlock", "LockdHoldersDie"}},
+	{name: "leak", run: leakLocks, alerts: []string{"LockdTableNearlyFull"}},
 	{name: "revoked-token", run: revokeToken, alerts: []string{"LockdCallersRefused"}},
 	{name: "neglect", run: neglectChores, alerts: []string{
 		"LockdNoBackup", "LockdCertificateExpires", "LockdTokenExpires",
@@ -147,8 +148,7 @@ func runOutOfDisk(l *alertLab) {
 	if err := os.WriteFile(filler, make([]byte, 2<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
 		l.t.Fatalf("the disk is not full: %v", err)
 	}
-	c := l.client()
-	c.Metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
+	c := l.bulkyClient()
 	for i := range 8 {
 		l.repeat(0, func(ctx context.Context) {
 			if held, err := c.Lock(ctx, lockclient.Exclusive(fmt.Sprint("jobs/", i))); err == nil {
@@ -329,21 +329,61 @@ func fillMemoryBudget(l *alertLab) {
 	l.awaitClear("LockdMemoryBudgetFull", 2*time.Minute)
 }
 
+// leakLocks fills a group step by step: the ticket comes before the first refusal, and the page after it.
+func leakLocks(l *alertLab) {
+	l.startNode(smallGroups...)
+	l.requireAbsent("lockd_table_usage_ratio", "LockdTableNearlyFull")
+	c := l.bulkyClient()
+	leaked := 0
+	for len(l.prometheus.query(`lockd_table_usage_ratio{table="locks"} >= 0.8`)) == 0 {
+		for range 15 { // at most an eighth of the group
+			leaked++
+			if _, err := c.TryLock(l.t.Context(), lockclient.Exclusive(fmt.Sprint("leak/first-", leaked))); err != nil {
+				l.t.Fatal(err)
+			}
+		}
+		l.prometheus.await(fmt.Sprintf(`sum(lockd_held_locks) == %d`, leaked))
+	}
+	l.awaitPending("LockdTableNearlyFull", 0)
+	l.requireAbsent("lockd_acquire_results_total", "LockdAcquiresFail")
+
+	release := l.leakUntilRefused("leak")
+	l.awaitPending("LockdAcquiresFail", 0)
+	release()
+	if err := c.Close(); err != nil {
+		l.t.Fatal(err)
+	}
+	l.awaitClear("LockdTableNearlyFull", 0)
+}
+
+var smallGroups = []string{"--max-group-bytes", "1MiB", "--max-node-bytes", "64MiB"}
+
+// bulkyClient returns a client whose locks take about 4 KiB each.
+func (l *alertLab) bulkyClient() *lockclient.Client {
+	c := l.client()
+	c.Metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
+	return c
+}
+
 // fillGroupBesideBusyOnes has a full group refuse a single acquire, among many that other groups grant.
 func fillGroupBesideBusyOnes(l *alertLab) {
-	l.startNode("--max-group-bytes", "1MiB", "--max-node-bytes", "64MiB")
+	l.startNode(smallGroups...)
 	l.work("a/busy")
 	l.requireAbsent(`lockd_acquire_results_total{result="granted"} > 1000`, "LockdAcquiresFail")
 	release := l.leakUntilRefused("leak")
 	l.awaitPending("LockdAcquiresFail", 0)
+	// The refusal leaves the rule's short range after three minutes, and the page must still fire after five.
+	l.prometheus.poll(5*time.Minute+proc.Patience, "the page fires", func() bool {
+		return len(l.prometheus.query(`ALERTS{alertname="LockdAcquiresFail", alertstate="firing"}`)) > 0
+	})
+	l.prometheus.await(`lockd_acquire_results_total{result="full"} < 5`) // the busy group has refused nothing
 	release()
-	l.awaitClear("LockdAcquiresFail", 3*time.Minute)
+	l.awaitClear("LockdAcquiresFail", 0)
 }
 
 // leakUntilRefused has a client take ever more locks in a namespace, until there is no room for another.
 func (l *alertLab) leakUntilRefused(namespace string) (release func()) {
-	c := l.client()
-	c.Metadata = map[string]string{"filler": strings.Repeat("x", 4000)}
+	c := l.bulkyClient()
 	for i := 0; ; i++ {
 		_, err := c.TryLock(l.t.Context(), lockclient.Exclusive(fmt.Sprint(namespace, "/", i)))
 		if hasCode(err, api.QuotaExceeded) {
