@@ -26,6 +26,7 @@ var alertScenarios = []alertScenario{
 	{name: "long-contention", isSlow: true, run: func(l *alertLab) {
 		raiseNoAlertUnderContention(l, 1000, 6*time.Minute, "time() - min(process_start_time_seconds) > 360")
 	}},
+	{name: "rolling-restart", isSlow: true, run: restartInTurn},
 	{name: "long-wait", isSlow: true, run: waitLong, alerts: []string{"LockdLongWait"}},
 	{name: "stuck-multilock", isSlow: true, run: freezeCoordinator, alerts: []string{"LockdMultilockStuck"}},
 	{name: "memory-budget", isSlow: true, run: fillMemoryBudget, alerts: []string{"LockdMemoryBudgetFull"}},
@@ -98,7 +99,8 @@ func advertiseWrongAddress(l *alertLab) {
 	args := n3.Args
 	n3.Args = append(slices.Clone(args), "--peer-listen", proc.FreeAddress(l.t), "--advertise-peer", n3.PeerAddr())
 	n3.Start()
-	l.prometheus.await(`lockd_node_info{node="n3"}`)
+	// Any restart makes the alert pending for a moment.
+	l.prometheus.await(`count_over_time(ALERTS{alertname="LockdPeerUnreachable", peer="n3"}[1m]) >= 10`)
 	l.awaitPending("LockdPeerUnreachable", 0)
 	n3.Kill()
 	n3.Args = args
@@ -263,6 +265,26 @@ func hasCode(err error, code api.ProblemCode) bool {
 func (l *alertLab) enableAccessControl() {
 	l.lockd("access", "enable", "--yes", "--data-dir", l.Nodes[0].DataDir)
 	l.lockd("access", "allow", "anyone", "metrics")
+}
+
+// restartInTurn fires no alert, although traffic is so thin that each failure counts, and the restarts are spread over
+// more time than the alerts wait.
+func restartInTurn(l *alertLab) {
+	l.start(proc.Options{})
+	l.background(l.command("run", "jobs/service", "--", "sleep", "1h"))
+	c := l.client()
+	l.repeat(5*time.Second, func(ctx context.Context) {
+		if held, err := c.Lock(ctx, lockclient.Exclusive("jobs/periodic")); err == nil {
+			_ = held.Unlock() // the alerts judge failures
+		}
+	})
+	for _, n := range l.Nodes {
+		n.Signal(syscall.SIGTERM)
+		n.AwaitExit(proc.Patience)
+		l.restart(n)
+		time.Sleep(2 * time.Minute) // the operator's pace
+	}
+	l.requireNoneFired()
 }
 
 func changeLeaders(l *alertLab) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -144,8 +145,13 @@ func (l *alertLab) awaitPending(alert string, needs time.Duration) {
 // awaitClear waits until an alert that was pending is gone. needs is the time for which its rule looks back.
 func (l *alertLab) awaitClear(alert string, needs time.Duration) {
 	l.t.Helper()
-	l.prometheus.poll(needs+proc.Patience, alert+" clears", func() bool { return l.activeAlerts()[alert].IsZero() })
+	l.awaitAbsent(alert, needs+proc.Patience)
 	l.cleared[alert] = !l.raised[alert].IsZero()
+}
+
+func (l *alertLab) awaitAbsent(alert string, limit time.Duration) {
+	l.t.Helper()
+	l.prometheus.poll(limit, alert+" is not pending", func() bool { return l.activeAlerts()[alert].IsZero() })
 }
 
 // requireKept waits until Prometheus sees that the trouble is worse, and checks that the alerts have not cleared since
@@ -163,15 +169,25 @@ func (l *alertLab) requireKept(isWorse string, alerts ...string) {
 }
 
 // requireAbsent checks that alerts are not pending, once an expression shows that Prometheus has the data to decide.
+// It outwaits a scrape that has timed out on a busy machine, but not an alert whose rule looks back for minutes.
 func (l *alertLab) requireAbsent(hasData string, alerts ...string) {
 	l.t.Helper()
 	l.prometheus.await(hasData)
 	l.prometheus.awaitEvaluation()
-	active := l.activeAlerts()
 	for _, alert := range alerts {
-		if _, ok := active[alert]; ok {
-			l.t.Errorf("%s is pending", alert)
-		}
+		l.awaitAbsent(alert, proc.Patience)
+	}
+}
+
+// requireNoneFired checks that no alert has fired since the start.
+func (l *alertLab) requireNoneFired() {
+	l.t.Helper()
+	var data struct {
+		Result []struct{ Metric map[string]string }
+	}
+	l.prometheus.get("query?query="+url.QueryEscape(`last_over_time(ALERTS{alertstate="firing"}[1h])`), &data)
+	for _, alert := range data.Result {
+		l.t.Errorf("an alert has fired: %v", alert.Metric)
 	}
 }
 
@@ -319,7 +335,5 @@ func raiseNoAlertUnderContention(l *alertLab, grants int64, limit time.Duration,
 		})
 		return len(active) == 0
 	})
-	if fired := l.prometheus.query(`last_over_time(ALERTS{alertstate="firing"}[1h])`); len(fired) > 0 {
-		l.t.Errorf("%d alerts have fired", len(fired))
-	}
+	l.requireNoneFired()
 }
