@@ -56,6 +56,11 @@ func (a *acquisition) sendRequest() {
 		}
 	}
 	request := openRequest{node: a.client.nodes.choose(now, namespace, busy), sentAt: now}
+	dueAt, isWanted := a.handoverAt()
+	staysAtNode := isWanted && now >= dueAt && a.lastErrAt > a.open[len(a.open)-1].sentAt
+	if staysAtNode { // the other nodes have failed, and the place in the queue is about to be lost
+		request.node = a.open[len(a.open)-1].node
+	}
 	a.open = append(a.open, request)
 	a.overshoots = a.overshoots || a.plan.overshoots(now)
 	if a.plan.overshoots(now) && a.plan.requestWait > 0 && !a.supersedes() {
@@ -64,7 +69,7 @@ func (a *acquisition) sendRequest() {
 	if at, isWanted := a.plan.successorAt(now, a.hasSpare); isWanted {
 		a.nextRequest.Reset(at - now)
 	}
-	if at, isWanted := a.plan.secondAt(now); isWanted && isAlone {
+	if at, isWanted := a.plan.secondAt(now); isWanted && (isAlone || staysAtNode) {
 		if mayHaveTwo {
 			a.nextRequest.Reset(at - now)
 		} else {
@@ -72,6 +77,14 @@ func (a *acquisition) sendRequest() {
 		}
 	}
 	go a.send(request, r)
+}
+
+// handoverAt returns when the newest open request needs a successor at the latest.
+func (a *acquisition) handoverAt() (at time.Duration, isWanted bool) {
+	if len(a.open) == 0 {
+		return 0, false
+	}
+	return a.plan.successorAt(a.open[len(a.open)-1].sentAt, false)
 }
 
 // send sends one request and delivers its answer.
@@ -97,7 +110,11 @@ func (a *acquisition) planRetry(err error, hasWaited bool) {
 		a.failures = 0
 	}
 	a.failures++
-	a.nextRequest.Reset(a.client.pauseAfter(a.failures, err))
+	pause, now := a.client.pauseAfter(a.failures, err), a.client.clock()
+	if at, isWanted := a.handoverAt(); isWanted {
+		pause = min(pause, max(at-now, handoverPause))
+	}
+	a.nextRequest.Reset(pause)
 }
 
 // hasEnoughRequests reports whether the call has one open request, or with a spare two. Two at the same node are not

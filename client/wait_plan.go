@@ -8,6 +8,8 @@ const (
 	maxRequestWait = 50 * time.Second
 	// maxOverlap is how long before the end of a request its successor is sent.
 	maxOverlap = 2 * time.Second
+	// handoverPause is the pause between retries once that successor is due.
+	handoverPause = 200 * time.Millisecond
 	// endTolerance is how much later than its wait a call may end, so that it gets the response to its last request.
 	endTolerance = 250 * time.Millisecond
 )

@@ -80,6 +80,7 @@ _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remember
 _SHORT_REQUEST_WAIT = 10
 _COPY_WAIT = 0.1  # see _Wait; if the copy arrives first, it keeps the place until the original does
 _WATCH_WAIT = 10  # a node that hangs can hide a change for this long
+_HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_TTL = 24 * 3600
 _MAX_KEEPALIVE_LEASES = 1000
@@ -1920,6 +1921,7 @@ class _Acquisition(_Job):
         self.overshoots = False  # a request lasts longer than the wait
         self.refusal = None  # the last LockHeld
         self.last_error = None
+        self.failed_at = -math.inf  # when a node last failed
         self.failures = 0  # in a row
         self.was_reached = False  # a node may have received a request
         self.may_be_queued = False  # and did not refuse it as unavailable
@@ -1931,6 +1933,11 @@ class _Acquisition(_Job):
     @property
     def has_spare(self) -> bool:
         return "spare" in self.parts and self.parts["spare"].is_inside
+
+    @property
+    def handover_at(self) -> float:
+        """When the newest open request needs a successor at the latest."""
+        return self.plan.successor_at(self.open_requests[-1].sent_at, False) if self.open_requests else math.inf
 
     def start(self) -> None:
         self.set_timer("timeout", self.plan.end + _NO_ANSWER_TIMEOUT, self.time_out, is_patient=True)
@@ -1963,7 +1970,9 @@ class _Acquisition(_Job):
         now, plan = _clock(), self.plan
         self.check_confirmed(now)
         may_have_two = self.has_spare or plan.request_wait == 0
-        second_at = math.inf if self.open_requests else plan.second_at(now)
+        # The other nodes have failed, and the place in the queue is about to be lost.
+        stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
+        second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
         self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
         if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:
@@ -1973,6 +1982,8 @@ class _Acquisition(_Job):
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
         node, timeout = min(self.client._nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        if stays_at_node:
+            node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
         self.open_requests.append(request)
         if plan.overshoots(now) and plan.request_wait > 0 and not self.want.supersedes:
@@ -2008,7 +2019,8 @@ class _Acquisition(_Job):
         # grew would outlast the other request, and lose the place.
         has_lasted = is_held and now - request.sent_at > self.plan.request_wait / 2
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
-        self.set_timer("next request", now + _pause_after(self.failures), self.send_in_turn)
+        handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
+        self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
 
     def change_key(self, answer: "dict | LockdError") -> None:
         """Start again, because the key stands for a grant whose lease has expired before the answer arrived."""
@@ -2029,7 +2041,7 @@ class _Acquisition(_Job):
             return
         if not error._is_retryable:
             raise error
-        self.node_failures[request.node] = error
+        self.node_failures[request.node], self.failed_at = error, now
         if not self.open_requests and self.client._are_all_foreign(self.node_failures) or self.is_cluster_closed():
             raise _with_failures(error, self.node_failures)
         # A request that has stayed open for a while is probably in the queue, unless it has got no response at all.

@@ -42,6 +42,7 @@ var scenarios = []scenario{
 	{name: "cancelled-at-older-node", run: cancelledAtOlderNode},
 	{name: "closed-during-wait", run: closedDuringWait},
 	{name: "proxy-times-out", run: proxyTimesOut},
+	{name: "one-address-left", run: oneAddressLeft},
 	{name: "decoding-proxy", run: decodingProxy},
 	{name: "slots", run: slots},
 	{name: "pool", run: pool},

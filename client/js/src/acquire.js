@@ -20,6 +20,8 @@ const NO_RESPONSE_MS = 10000;
 const MAX_UNCONFIRMED_MS = 90000;
 // Ends a wait whose time is over while its request is probably in the queue, so that no refusal names the holders.
 const CUT_SHORT = Symbol("cut short");
+// The pause between retries once the successor of a waiting request is due.
+const HANDOVER_PAUSE_MS = 200;
 // Node fires a longer timer immediately.
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -62,6 +64,8 @@ class Acquisition {
     this.confirmedAt = now();
     this.log = new FailureLog();
     this.failuresInRow = 0;
+    /** When a node last failed. */
+    this.failedAt = -Infinity;
     /** Responses in a row that ask for a retry after the end of the wait. */
     this.closedResponses = 0;
     /** When a node last seemed to have the call in its queue, or the call began. */
@@ -103,6 +107,14 @@ class Acquisition {
   /** @private */
   get hasSpare() {
     return this.spare !== null && this.spare.isInside;
+  }
+
+  /**
+   * When the newest open request needs a successor at the latest.
+   * @private
+   */
+  get handoverAt() {
+    return this.open.length === 0 ? Infinity : this.plan.successorAt(this.open[this.open.length - 1].sentAt, false);
   }
 
   /**
@@ -165,7 +177,12 @@ class Acquisition {
     const { request, connections } = this;
     const mayHaveTwo = this.hasSpare || this.plan.requestWaitMs === 0;
     const sent = { node: this.nodes.choose(mayHaveTwo ? this.open.map(({ node }) => node) : []), sentAt: now() };
-    const secondAt = this.open.length === 0 ? this.plan.secondAt(sent.sentAt) : Infinity;
+    const newest = this.open[this.open.length - 1];
+    const staysAtNode = sent.sentAt >= this.handoverAt && this.failedAt > newest.sentAt;
+    if (staysAtNode) { // the other nodes have failed, and the place in the queue is about to be lost
+      sent.node = newest.node;
+    }
+    const secondAt = this.open.length === 0 || staysAtNode ? this.plan.secondAt(sent.sentAt) : Infinity;
     this.sendAt(Math.min(this.plan.successorAt(sent.sentAt, this.hasSpare), mayHaveTwo ? secondAt : Infinity));
     if (!mayHaveTwo && !this.spare && !this.timers.spare && secondAt < Infinity) {
       this.setTimer("spare", secondAt, () => this.sendWithSpare());
@@ -267,6 +284,7 @@ class Acquisition {
       this.open = [];
       this.leaveTurn(true);
     } else if (failure.isRetryable) {
+      this.failedAt = now();
       this.log.add(failure);
       this.warnOfOutage(failure, sentAt);
     } else {
@@ -313,7 +331,8 @@ class Acquisition {
     // A proxy may end each request after a while. The next one must follow immediately to keep the place.
     this.failuresInRow = hasWaited ? 1 : this.failuresInRow + 1;
     const retryAfterMs = this.closedResponses > 0 ? 0 : failure.retryAfterMs;
-    this.sendAt(now() + pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs));
+    const handoverAt = Math.max(this.handoverAt, now() + HANDOVER_PAUSE_MS);
+    this.sendAt(Math.min(now() + pauseAfter(this.failuresInRow, this.nodes.size, retryAfterMs), handoverAt));
   }
 
   /**
