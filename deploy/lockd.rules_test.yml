@@ -3,7 +3,7 @@
 # Each alert has a series that lets it fire and one that does not, or is silent first and fires later.
 # metrics/promtool_test.go checks that no alert clears when its trouble gets worse.
 rule_files: [lockd.rules.yml]
-evaluation_interval: 15s
+evaluation_interval: 1m
 
 tests:
   - name: a group without a leader, and one that a single node does not know
