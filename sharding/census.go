@@ -16,10 +16,10 @@ import (
 // seconds. Scrapes and the status only read the last result, so that no caller can make a group do more work.
 const (
 	censusInterval = 2 * time.Second
-	// censusStepRecords bounds the time for which a step occupies the group's goroutine, to well below a millisecond.
+	// censusStepRecords bounds the time for which a step occupies the group's goroutine, to about half a millisecond.
 	censusStepRecords = 2048
 	// censusStepPause bounds the census of any number of records to a few percent of one processor.
-	censusStepPause = 5 * time.Millisecond
+	censusStepPause = 10 * time.Millisecond
 	// censusStepTimeout keeps a group that hangs, or has stopped, from delaying the others for long.
 	censusStepTimeout = time.Second
 	// rankedNamespaces is the length of the lists of the largest namespaces and the oldest holds.
