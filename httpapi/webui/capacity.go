@@ -2,6 +2,7 @@ package webui
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"lockd/api"
@@ -9,7 +10,7 @@ import (
 )
 
 // tableRunbook is the id of the runbook's section on full tables.
-const tableRunbook = "lockdmemorybudgetfull"
+const tableRunbook = "lockdtablenearlyfull"
 
 // withTables adds the tables that are full or nearly full. Such a cluster is not healthy, although all its nodes are.
 func (h health) withTables(tables []api.TableUsage) health {
@@ -39,11 +40,12 @@ type tableRow struct {
 	Place, Percent string
 }
 
-// TableRows returns the tables that the cluster has reported.
+// TableRows returns the tables in order of name, so that the rows stay in place when the page is updated.
 func (c *clusterContent) TableRows() (rows []tableRow) {
 	for _, u := range c.Tables {
 		rows = append(rows, tableRow{u, capacity.Place(u), capacity.Percent(u)})
 	}
+	slices.SortStableFunc(rows, func(a, b tableRow) int { return cmp.Compare(a.Table, b.Table) })
 	return rows
 }
 
