@@ -32,7 +32,8 @@ func TestTenantsSeeFullTablesAndTheirOwnNamespaces(t *testing.T) {
 		if err := json.Unmarshal([]byte(n.ask("GET", "/v1/cluster", "", bearer(secret)...).text), &c); err != nil {
 			t.Fatal(err)
 		}
-		got := fmt.Sprintf("%d tables, %d namespaces, %d holds", len(c.Tables), len(c.LargestNamespaces), len(c.OldestHolds))
+		got := fmt.Sprintf("%d tables, %d namespaces, %d holds",
+			len(c.Tables), len(c.LargestNamespaces), len(c.OldestHolds))
 		if got != want || c.Tables[0].State != api.TableFull {
 			t.Errorf("%s sees %+v, want %s", rule, c, want)
 		}

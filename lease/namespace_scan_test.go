@@ -75,8 +75,8 @@ func TestNamespaceScanFindsTheOldestHoldAndTheSize(t *testing.T) {
 	}
 }
 
-// BenchmarkNamespaceScan reads a million locks with a lease each, in the steps of a leader. A step is the time for which
-// the group's other work waits.
+// BenchmarkNamespaceScan reads a million locks with a lease each, in the steps of a leader. A step is the time for
+// which the group's other work waits.
 func BenchmarkNamespaceScan(b *testing.B) {
 	const locks, stepRecords = 1_000_000, 2048
 	for _, namespaces := range []int{1, locks} {

@@ -43,8 +43,8 @@ func (m *Metrics) AddOldestHolds(source func() []HoldSample) {
 		for _, s := range source() {
 			w := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group), "namespace": s.Namespace}}
 			w.gauge("lockd_oldest_hold_seconds",
-				"Time since the oldest grant that is still held, or 0. It notices a release within seconds. Leader only.",
-				s.Age.Seconds())
+				"Time since the oldest grant that is still held, or 0. "+
+					"It notices a release within seconds. Leader only.", s.Age.Seconds())
 		}
 	}))
 }

@@ -110,8 +110,12 @@ func rankNamespaces(
 		}
 		totals := leaders[g.Group].totals
 		for _, s := range slices.DeleteFunc(slices.Clone(totals.GetLargestNamespaces()), hasMoved) {
-			size := api.NamespaceSize{Namespace: s.Name, Group: g.Group, Bytes: s.Bytes, Locks: s.Locks, Leases: s.Leases}
-			largest = addRanked(largest, size, func(a, b api.NamespaceSize) int { return cmp.Compare(b.Bytes, a.Bytes) })
+			size := api.NamespaceSize{
+				Namespace: s.Name, Group: g.Group, Bytes: s.Bytes, Locks: s.Locks, Leases: s.Leases,
+			}
+			largest = addRanked(largest, size, func(a, b api.NamespaceSize) int {
+				return cmp.Compare(b.Bytes, a.Bytes)
+			})
 		}
 		for _, s := range slices.DeleteFunc(slices.Clone(totals.GetOldestHolds()), hasMoved) {
 			hold := api.OldestHold{

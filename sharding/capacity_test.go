@@ -64,7 +64,8 @@ func TestTablesOfAGroupComeFromThisNodeOrTheNewestLeader(t *testing.T) {
 	topology := &routing.Topology{
 		Nodes: []*shardpb.Node{{Id: 1, Name: "n1"}, {Id: 2, Name: "n2"}, {Id: 3, Name: "n3"}, {Id: 4, Name: "silent"}},
 		DataGroups: []*shardpb.Group{
-			{Group: 1, Replicas: []uint64{1, 2}}, {Group: 2, Replicas: []uint64{2, 3}}, {Group: 3, Replicas: []uint64{4}},
+			{Group: 1, Replicas: []uint64{1, 2}}, {Group: 2, Replicas: []uint64{2, 3}},
+			{Group: 3, Replicas: []uint64{4}},
 		},
 	}
 	locks := func(group uint64, ratio float64) *shardpb.TableUsage {

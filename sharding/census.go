@@ -155,7 +155,8 @@ func (n *Node) HoldSamples() (samples []metrics.HoldSample) {
 			continue
 		}
 		for label, at := range c.oldestGrants {
-			samples = append(samples, metrics.HoldSample{Group: uint64(g.ID()), Namespace: label, Age: holdAge(now, at)})
+			sample := metrics.HoldSample{Group: uint64(g.ID()), Namespace: label, Age: holdAge(now, at)}
+			samples = append(samples, sample)
 		}
 	}
 	return samples

@@ -54,7 +54,8 @@ func highestSample(t *testing.T, series string, nodes ...*proc.Node) float64 {
 
 func readClusterStatus(t *testing.T, n *proc.Node) (c api.Cluster) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(lockd(t, "cluster", "status", "--output", "json", "--addr", n.URL)), &c); err != nil {
+	output := lockd(t, "cluster", "status", "--output", "json", "--addr", n.URL)
+	if err := json.Unmarshal([]byte(output), &c); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -174,11 +175,17 @@ func TestOldestHoldIsShownByNamespace(t *testing.T) {
 	}
 
 	var before, after float64
-	proc.Eventually(t, proc.Patience, "the age is read", func() bool { before = age("jobs", "jobs"); return before > 0 })
+	proc.Eventually(t, proc.Patience, "the age is read", func() bool {
+		before = age("jobs", "jobs")
+		return before > 0
+	})
 	leader := c.AwaitLeader(nodes[0].URL, "jobs")
 	leader.Kill()
 	nodes = c.OtherNodes(leader)
-	proc.Eventually(t, proc.Patience, "the new leader reports", func() bool { after = age("jobs", "jobs"); return after >= 0 })
+	proc.Eventually(t, proc.Patience, "the new leader reports", func() bool {
+		after = age("jobs", "jobs")
+		return after >= 0
+	})
 	if after <= before {
 		t.Errorf("the age was %v, and is %v under the new leader", before, after)
 	}
