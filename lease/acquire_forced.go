@@ -10,6 +10,7 @@ import (
 // An operator who ends the lease of a waiting acquire wants its job not to run. Clients answer any other
 // LEASE_NOT_FOUND by queueing again, so this one is marked as forced. The response can be lost, and the client's next
 // request may already be on its way. The idempotency keys of the wait are therefore withdrawn (R30), and remember why.
+// The lock may also have been granted just before, without the client knowing, so the key of a grant remembers it too.
 
 // errForcedEnd is the ErrLeaseNotFound of such an acquire.
 var errForcedEnd = forcedEndError{}
@@ -68,6 +69,23 @@ func (s *State) endWaitOfLease(p *pendingAcquire, how endCause, refuse func()) {
 		if !k.isNumbered() {
 			k.wasForced = true
 			s.markWithdrawn(*k, longestWait)
+		}
+	}
+}
+
+// noteForcedGrants marks the keys under which a one-shot lease was granted locks that it now loses. Other leases need
+// no mark, because their clients cannot queue again without noticing the end.
+func (s *State) noteForcedGrants(l *lease, held []*lockEntry, how endCause) {
+	if how.eventType != leasepb.EventType_EVENT_FORCED || !l.isOneShot || s.followsOldRule(oldForcedWaitsBeginAnew) {
+		return
+	}
+	for _, p := range held {
+		for _, recipient := range p.recipients {
+			k := s.keyRecord(l.id.HomeHash(), recipient.attemptID.sessionKey()) // the inverse of recipientID
+			if k != nil && k.state == keyDone && k.lease == l.id && !k.isNumbered() && !k.wasForced {
+				k.wasForced = true
+				s.setKeyRecord(k)
+			}
 		}
 	}
 }

@@ -181,7 +181,7 @@ func (cmd cancel) cancelUnclaimedKey(s *State) *leasepb.Result {
 	if k.isNumbered() || k.replayRule != replayWhileHeld || k.index != ref.Index {
 		return &leasepb.Result{}
 	}
-	if k.wasReplayed || !s.canTakeBackInOneEntry(k) {
+	if k.wasReplayed || k.wasForced || !s.canTakeBackInOneEntry(k) {
 		return &leasepb.Result{}
 	}
 	result := s.takeBackKeyedGrant(k, cmd.Reason)

@@ -52,7 +52,7 @@ type keyRecord struct {
 	// Only for acquires.
 	isRepeated  bool       // the grant was not new to the request
 	wasReplayed bool       // a retry has received the grant of an Idempotency-Key (R13)
-	wasForced   bool       // it is withdrawn because an operator has ended its lease (acquire_forced.go)
+	wasForced   bool       // an operator has ended its lease, so every retry is refused (acquire_forced.go)
 	startNumber uint64     // orders a superseding acquire among those of its lock (acquire_supersede.go)
 	successor   *successor // the acquire that has superseded this one
 

@@ -174,6 +174,7 @@ func (s *State) endLockEntries(l *lease, namespace string, how endCause) {
 			s.startLockDelay(s.mutableLock(x.lock), &x.lockEntry, how.lockDelayMillis)
 		}
 	}
+	s.noteForcedGrants(l, held, how)
 	if how.eventType == leasepb.EventType_EVENT_EXPIRED {
 		how.reason = "" // the type of the event says it
 	}

@@ -64,6 +64,9 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	if isWithdrawal(op) && k != nil {
 		return s.withdrawKey(op.(acquire), *k)
 	}
+	if k != nil && k.wasForced {
+		return refuseForced("")
+	}
 	action := s.actionFor(onKeyedRequest, stateOfKey(k))
 	switch action {
 	case applyCommand:
@@ -71,9 +74,6 @@ func (s *State) applyWithKey(key *leasepb.IdempotencyKey, op keyedOperation) *le
 	case applyUnlessSuperseded:
 		return s.retrySuperseding(op, &first, k)
 	case refuseAsWithdrawn:
-		if k.wasForced {
-			return refuseForced("")
-		}
 		return refuseWithdrawn()
 	}
 	s.noteLongerWait(k, first.waitMillis)

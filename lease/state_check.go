@@ -345,7 +345,7 @@ func (c *stateChecker) checkKeyRecord(k *keyRecord) {
 	}
 	ok(k.state == k.stateWith(k.state.flags()), "has a state that a snapshot would change")
 	ok(k.state != keyUnfinished || k.replayRule == replayAlways, "is unfinished, and does not belong to a release")
-	ok(k.state == keyWithdrawn || !k.wasForced, "was ended by force, and is not withdrawn")
+	ok(!k.wasForced || k.state == keyWithdrawn || k.state == keyDone, "was ended by force, and may begin anew")
 	ok(k.state != keyWithdrawn || k.replayRule == replayWhileHeld, "is withdrawn, and does not belong to an acquire")
 	ok(k.state != keyLapsed || !k.isNumbered(), "is numbered, and has lapsed")
 	needsLocks := k.replayRule == replayWhileHeld && k.state == keyDone
