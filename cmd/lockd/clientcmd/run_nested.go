@@ -14,6 +14,7 @@ import (
 	"lockd/client"
 	"lockd/internal/holding"
 	"lockd/internal/supervisor"
+	"lockd/lease"
 )
 
 // A lockd run inside the command of another one would wait for ever for a lock that the outer one holds. It borrows
@@ -64,8 +65,9 @@ func withInheritedLeases(ctx context.Context) context.Context {
 	runs, _ := inheritedRuns() // lockd run has reported the error, and lockd acquire needs no outer runs
 	var ids []string
 	for _, run := range runs {
-		if lease, err := client.ParseLease(run.Lease); err == nil {
-			ids = append(ids, leaseID(lease))
+		// LOCKD_LEASE can have any word, such as the "null" of jq, and a node would refuse the wait for it.
+		if id, err := lease.ParseID(leaseID(run.Lease)); err == nil {
+			ids = append(ids, id.String())
 		}
 	}
 	return holding.WithInherited(ctx, ids)
