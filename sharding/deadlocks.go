@@ -80,8 +80,24 @@ func requestIDOf(w *leasepb.Waiter, namespace string) requestID {
 	return id
 }
 
-// stuckWaits are the waits that may never end, under each of their blockedLeases. No list is empty.
-type stuckWaits map[lease.ID][]*blockedWait
+// stuckWaits are the waits that may never end.
+type stuckWaits struct {
+	byLease   map[lease.ID]int // their number under each of their blockedLeases
+	byRequest map[requestID]int
+}
+
+func (w *blockedWait) request() requestID { return requestIDOf(w.view.Queue[0], w.view.Namespace) }
+
+// isBehindHolders reports whether the holders with stuck waits keep the lock from w.
+func (stuck stuckWaits) isBehindHolders(w *blockedWait) bool {
+	kept := int64(0)
+	for _, h := range w.holders {
+		if stuck.byLease[lease.IDFromBytes(h.Lease)] > 0 {
+			kept += h.Permits
+		}
+	}
+	return kept > w.spare && kept > 0
+}
 
 // findDeadlocks returns the deadlocks that two looks at the waits of all groups show. The
 // groups do not answer at the same moment, so one look alone can show a circle that never
@@ -91,38 +107,40 @@ type stuckWaits map[lease.ID][]*blockedWait
 // with one. So the search begins with all waits, and removes each that could end if only the
 // remaining ones stayed.
 func findDeadlocks(earlier, later []*leasepb.LockView) []*shardpb.Deadlock {
-	stuck := make(stuckWaits)
-	behind := make(map[lease.ID][]lease.ID) // who waits for a lease
-	for _, w := range lastingWaits(earlier, later) {
-		blocked := w.blockedLeases()
-		for _, id := range blocked {
-			stuck[id] = append(stuck[id], w)
+	waits := lastingWaits(earlier, later)
+	stuck := stuckWaits{byLease: make(map[lease.ID]int), byRequest: make(map[requestID]int)}
+	behindLease, behindRequest := make(map[lease.ID][]*blockedWait), make(map[requestID][]*blockedWait)
+	for _, w := range waits {
+		for _, id := range w.blockedLeases() {
+			stuck.byLease[id]++
 		}
+		stuck.byRequest[w.request()]++
 		for _, h := range w.holders {
 			holder := lease.IDFromBytes(h.Lease)
-			behind[holder] = append(behind[holder], blocked...)
+			behindLease[holder] = append(behindLease[holder], w)
 		}
-		if w.ahead != (requestID{}) {
-			behind[w.ahead.lease] = append(behind[w.ahead.lease], blocked...)
-		}
+		behindRequest[w.ahead] = append(behindRequest[w.ahead], w)
 	}
-	canEnd := func(w *blockedWait) bool {
-		next, _ := stuck.blockerOf(w)
-		return next == nil
-	}
-	toCheck := slices.Collect(maps.Keys(stuck))
-	for len(toCheck) > 0 {
-		id := toCheck[len(toCheck)-1]
+	// A wait is checked again only when a count that concerns it reaches 0, so the search is linear. Thousands of
+	// waits can name one lease.
+	canEnd := make(map[*blockedWait]bool)
+	for toCheck := slices.Clone(waits); len(toCheck) > 0; {
+		w := toCheck[len(toCheck)-1]
 		toCheck = toCheck[:len(toCheck)-1]
-		if !slices.ContainsFunc(stuck[id], canEnd) {
+		if canEnd[w] || stuck.isBehindHolders(w) || stuck.byRequest[w.ahead] > 0 {
 			continue
 		}
-		if stuck[id] = slices.DeleteFunc(slices.Clone(stuck[id]), canEnd); len(stuck[id]) == 0 {
-			delete(stuck, id)
+		canEnd[w] = true
+		for _, id := range w.blockedLeases() {
+			if stuck.byLease[id]--; stuck.byLease[id] == 0 {
+				toCheck = append(toCheck, behindLease[id]...)
+			}
 		}
-		toCheck = append(toCheck, behind[id]...)
+		if stuck.byRequest[w.request()]--; stuck.byRequest[w.request()] == 0 {
+			toCheck = append(toCheck, behindRequest[w.request()]...)
+		}
 	}
-	return stuck.circles()
+	return stuck.circles(slices.DeleteFunc(waits, func(w *blockedWait) bool { return canEnd[w] }))
 }
 
 // lastingWaits returns the waits that both looks show, in order of their leases.
@@ -153,38 +171,36 @@ func lastingWaits(earlier, later []*leasepb.LockView) (waits []*blockedWait) {
 	return waits
 }
 
-// blockerOf returns a stuck wait that must end before w can, or nil. It keeps a holder from releasing, or without one
-// belongs to the multi-lock that is ahead of w.
-func (stuck stuckWaits) blockerOf(w *blockedWait) (next *blockedWait, holder *leasepb.Holder) {
-	kept := int64(0)
-	for _, h := range w.holders {
-		if waits := stuck[lease.IDFromBytes(h.Lease)]; len(waits) > 0 {
-			kept += h.Permits
-			next, holder = waits[0], h
+// circles follows each deadlocked lease to a wait that blocks it, until a wait comes again. waits are the stuck ones.
+func (stuck stuckWaits) circles(waits []*blockedWait) (found []*shardpb.Deadlock) {
+	ofLease, ofRequest := make(map[lease.ID]*blockedWait), make(map[requestID]*blockedWait)
+	for _, w := range slices.Backward(waits) { // so that the first one stays
+		for _, id := range w.blockedLeases() {
+			ofLease[id] = w
 		}
+		ofRequest[w.request()] = w
 	}
-	if kept > w.spare {
-		return next, holder
-	}
-	for _, other := range stuck[w.ahead.lease] {
-		if requestIDOf(other.view.Queue[0], other.view.Namespace) == w.ahead {
-			return other, nil
+	// blockerOf returns a wait that must end before w can. It keeps a holder from releasing, or without one belongs
+	// to the multi-lock that is ahead of w.
+	blockerOf := func(w *blockedWait) (*blockedWait, *leasepb.Holder) {
+		if stuck.isBehindHolders(w) {
+			for _, h := range slices.Backward(w.holders) {
+				if next := ofLease[lease.IDFromBytes(h.Lease)]; next != nil {
+					return next, h
+				}
+			}
 		}
+		return ofRequest[w.ahead], nil
 	}
-	return nil, nil
-}
-
-// circles follows each deadlocked lease to a wait that blocks it, until a wait comes again.
-func (stuck stuckWaits) circles() (found []*shardpb.Deadlock) {
 	seen := make(map[*blockedWait]bool)
-	for _, id := range slices.SortedFunc(maps.Keys(stuck), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) }) {
+	for _, id := range slices.SortedFunc(maps.Keys(ofLease), func(a, b lease.ID) int { return bytes.Compare(a[:], b[:]) }) {
 		var walk []*blockedWait
 		var steps []*shardpb.DeadlockedLease
 		var holders []*leasepb.Holder // that block each step
-		w := stuck[id][0]
+		w := ofLease[id]
 		for !seen[w] {
 			seen[w] = true
-			next, holder := stuck.blockerOf(w) // not nil: findDeadlocks has removed the waits without one
+			next, holder := blockerOf(w) // not nil: findDeadlocks has removed the waits without one
 			walk, holders = append(walk, w), append(holders, holder)
 			steps = append(steps, &shardpb.DeadlockedLease{
 				Lease: w.waiter[:], Owner: w.view.Queue[0].Owner,

@@ -193,3 +193,27 @@ func TestDeadlockThroughAMultilock(t *testing.T) {
 		}
 	}
 }
+
+// crowdedDeadlock returns a deadlock in which many waits name one held lease. The other holders of their semaphore have
+// waits that can end.
+func crowdedDeadlock(waiters int) []*leasepb.LockView {
+	text := "B+a:x<a,c,d,e"
+	for i := range waiters {
+		text += fmt.Sprintf(" w%d+a:x<a,c,d,e v%[1]d+cde:y<f", i)
+	}
+	return parseWaits(text)
+}
+
+func TestDeadlockInACrowd(t *testing.T) {
+	waits := crowdedDeadlock(maxDeadlockWaits)
+	if got := describeDeadlocks(findDeadlocks(waits, waits)); got != "w+a:x" {
+		t.Errorf("found %q", got)
+	}
+}
+
+func BenchmarkDeadlockInACrowd(b *testing.B) {
+	waits := crowdedDeadlock(maxDeadlockWaits)
+	for b.Loop() {
+		findDeadlocks(waits, waits)
+	}
+}

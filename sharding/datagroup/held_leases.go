@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"lockd/internal/holding"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -47,7 +48,9 @@ func (h holdingWaiters) messages(waits []*leasepb.LockView) (messages []*leasepb
 		}
 		if len(held) > 0 {
 			slices.SortFunc(held, bytes.Compare)
-			messages = append(messages, &leasepb.Waiter{Lease: id[:], HeldLeases: slices.CompactFunc(held, bytes.Equal)})
+			held = slices.CompactFunc(held, bytes.Equal)
+			held = held[:min(len(held), holding.MaxLeases)] // each attempt can name others
+			messages = append(messages, &leasepb.Waiter{Lease: id[:], HeldLeases: held})
 		}
 	}
 	slices.SortFunc(messages, func(a, b *leasepb.Waiter) int { return bytes.Compare(a.Lease, b.Lease) })
