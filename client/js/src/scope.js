@@ -12,6 +12,7 @@ const MAX_LEASES = 16;
 
 /** @type {AsyncLocalStorage<Scope[]>} The outermost first. */
 const storage = new AsyncLocalStorage();
+let openCount = 0;
 
 /** @returns {Scope[]} */
 function openScopes() {
@@ -26,10 +27,14 @@ function openScopes() {
  */
 async function runInScope(grant, callback) {
   const scope = { leaseId: grant.lease.split(".")[0], isOpen: true };
+  openCount++;
   try {
     return await storage.run([...openScopes(), scope], callback);
   } finally {
     scope.isOpen = false; // timers of the callback outlive it
+    if (--openCount === 0) {
+      storage.disable(); // it can slow down every await of the process
+    }
   }
 }
 
