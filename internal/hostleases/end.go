@@ -3,6 +3,7 @@ package hostleases
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -77,6 +78,7 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 	}
 	report := &Report{Results: make([]Result, len(request.LeaseIDs)), Counts: make(map[Outcome]int)}
 	delays := make([]time.Duration, len(request.LeaseIDs))
+	var targets []target
 	for i, id := range request.LeaseIDs {
 		l := unshown[id]
 		if l == nil {
@@ -92,20 +94,25 @@ func End(cluster Cluster, request *Request) (*Report, error) {
 		if delays[i], err = l.SafeLockDelay(); err != nil {
 			return nil, err
 		}
+		// Without a lock-delay in the request, the lease's group computes it as it ends the lease. The delays that we
+		// have read are only for the report: one is too short if the holder raises its TTL meanwhile.
+		body := &api.ForceReleaseRequest{Reason: request.Reason}
+		if request.Now && len(l.Locks) > 0 { // a waiter that has been granted its lock since may have begun to work
+			body.LockDelay, delays[i] = "0s", 0
+		}
+		targets = append(targets, target{lease: l, body: body, result: &report.Results[i]})
 	}
 	report.Unshown = len(unshown)
 
-	// Without a lock-delay in the request, the lease's group computes it as it ends the lease. The delays that we have
-	// read are only for the report: one is too short if the holder raises its TTL meanwhile.
-	body := &api.ForceReleaseRequest{Reason: request.Reason}
-	if request.Now {
-		body.LockDelay = "0s"
+	for _, round := range inSafeOrder(targets) {
+		if hasClusterFailed := endAll(cluster, round); hasClusterFailed {
+			break
+		}
 	}
-	endAll(cluster, body, report.Results)
 	for i, result := range report.Results {
 		report.Counts[result.Outcome]++
 		report.Locks += result.Locks
-		if result.Locks > 0 && !request.Now {
+		if result.Locks > 0 {
 			report.LockDelay = max(report.LockDelay, delays[i])
 		}
 	}
@@ -118,24 +125,66 @@ func wasHeardWithin(l *api.Lease, d time.Duration) bool {
 	return l.HeardMillis != nil && *l.HeardMillis > 0 && *l.HeardMillis < d.Milliseconds()-1
 }
 
-// endAll ends the leases whose results are NotTried, and updates those.
-func endAll(cluster Cluster, body *api.ForceReleaseRequest, results []Result) {
+// target is a lease to be ended.
+type target struct {
+	lease  *api.Lease
+	body   *api.ForceReleaseRequest
+	result *Result
+}
+
+// inSafeOrder divides targets into rounds, so that the end of one does not grant a lock to another, whose job would
+// then start. Waiters come first, from the back of each queue, and leases with locks after those without.
+func inSafeOrder(targets []target) (rounds [][]target) {
+	var waiters, waitingHolders, others []target
+	for _, t := range targets {
+		switch {
+		case len(t.lease.Waiting) == 0:
+			others = append(others, t)
+		case len(t.lease.Locks) == 0:
+			waiters = append(waiters, t)
+		default:
+			waitingHolders = append(waitingHolders, t)
+		}
+	}
+	return slices.Concat(fromBackOfQueues(waiters), fromBackOfQueues(waitingHolders), [][]target{others})
+}
+
+// fromBackOfQueues divides waiters into rounds, each of which has at most one for each lock.
+func fromBackOfQueues(waiters []target) (rounds [][]target) {
+	slices.SortStableFunc(waiters, func(a, b target) int {
+		return b.lease.Waiting[0].QueuedAt.Compare(a.lease.Waiting[0].QueuedAt.Time)
+	})
+	nextRound := make(map[api.LockName]int)
+	for _, t := range waiters {
+		round := 0
+		for _, w := range t.lease.Waiting {
+			round = max(round, nextRound[w.LockName])
+		}
+		for _, w := range t.lease.Waiting {
+			nextRound[w.LockName] = round + 1
+		}
+		if round == len(rounds) {
+			rounds = append(rounds, nil)
+		}
+		rounds[round] = append(rounds[round], t)
+	}
+	return rounds
+}
+
+// endAll ends the targets, and updates their results. It reports whether the cluster has failed.
+func endAll(cluster Cluster, targets []target) bool {
 	var requests sync.WaitGroup
-	defer requests.Wait()
 	var hasClusterFailed atomic.Bool
 	running := make(chan struct{}, concurrentRequests)
-	for i := range results {
-		result := &results[i]
-		if result.Outcome != NotTried {
-			continue
-		}
+	for _, t := range targets {
 		running <- struct{}{}
 		if hasClusterFailed.Load() {
-			return
+			break
 		}
 		requests.Go(func() {
 			defer func() { <-running }()
-			taken, refusal, err := cluster.EndLease(result.LeaseID, body)
+			result := t.result
+			taken, refusal, err := cluster.EndLease(result.LeaseID, t.body)
 			switch {
 			case err == nil:
 				result.Outcome, result.Locks = Ended, taken.Count()
@@ -152,4 +201,6 @@ func endAll(cluster Cluster, body *api.ForceReleaseRequest, results []Result) {
 			}
 		})
 	}
+	requests.Wait()
+	return hasClusterFailed.Load()
 }

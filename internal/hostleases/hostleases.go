@@ -29,8 +29,8 @@ type Cluster interface {
 
 // The default owners of lockd's clients.
 var (
-	commandOwner = regexp.MustCompile(`^(?:\S+|user \d+)@([\w.-]+)(?:$|: )`) // "ci@host-3: deploy, process 7"
-	libraryOwner = regexp.MustCompile(` on ([\w.-]+)$`)                      // "worker.py on host-3"
+	commandOwner = regexp.MustCompile(`^[^:]+@([\w.-]+)(?:$|: )`) // "ci@host-3: deploy, process 7"
+	libraryOwner = regexp.MustCompile(` on ([\w.-]+)$`)           // "worker.py on host-3"
 )
 
 // HostOf returns the host in an owner that has one of the clients' default forms, or "".

@@ -35,6 +35,7 @@ func TestNamesHost(t *testing.T) {
 		"ci@host-4: host-3, process 7":      false,
 		"ci@host-4: run on host-3":          false,
 		"ci@host-4: a@host-3: b, process 7": false,
+		"CORP ci@host-1: ssh host-3 reboot": false,
 		"host-3-b":                          false,
 		"host-3_b":                          false,
 		"éhost-3":                           false,
@@ -52,6 +53,7 @@ type fakeCluster struct {
 	leases   map[string]api.Lease
 	failures map[string]*api.Problem // by lease; nil stands for a broken connection
 	sent     []api.ForceReleaseRequest
+	order    []string // of the leases in sent
 }
 
 func newFakeCluster(ids ...string) *fakeCluster {
@@ -79,7 +81,7 @@ func (f *fakeCluster) ListLeases(query url.Values) (api.LeasePage, error) {
 func (f *fakeCluster) EndLease(id string, request *api.ForceReleaseRequest) (api.Revocation, *api.Problem, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.sent = append(f.sent, *request)
+	f.sent, f.order = append(f.sent, *request), append(f.order, id)
 	if refusal, fails := f.failures[id]; fails {
 		return api.Revocation{}, refusal, errors.New("failed")
 	}
@@ -163,5 +165,31 @@ func TestEndStopsAfterAFailureOfTheCluster(t *testing.T) {
 		if len(f.sent) > concurrentRequests || report.Counts[want] != len(f.sent) || report.Remaining() != len(ids) {
 			t.Errorf("%+v: %d requests, outcomes %v", refusal, len(f.sent), report.Counts)
 		}
+	}
+}
+
+// If a holder or an earlier waiter were ended first, the lock would go to a queued job of the same host.
+func TestEndGrantsNothingToTheHost(t *testing.T) {
+	ids := []string{"holder", "holder-that-waits", "waiter1", "waiter2", "waiter3"}
+	f := newFakeCluster(ids...)
+	for i, id := range ids[1:] {
+		l := f.leases[id]
+		l.Waiting = []api.LeaseLock{{LockName: api.LockName{Lock: "x"}, QueuedAt: api.Time{Time: time.Unix(int64(i), 0)}}}
+		if i > 0 {
+			l.Locks = nil
+		}
+		f.leases[id] = l
+	}
+	request := requestFor(ids...)
+	request.Now = true
+	if _, err := End(f, request); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for i, id := range f.order {
+		got = append(got, id+":"+f.sent[i].LockDelay)
+	}
+	if want := []string{"waiter3:", "waiter2:", "waiter1:", "holder-that-waits:0s", "holder:0s"}; !slices.Equal(got, want) {
+		t.Errorf("ended %v, want %v", got, want)
 	}
 }
