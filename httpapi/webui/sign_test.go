@@ -22,7 +22,8 @@ func TestSilenceIsJudgedByTheTTL(t *testing.T) {
 	} {
 		f := newLeaseREST(t)
 		f.whole.TTL, f.whole.HeardMillis, f.whole.ExpiresInMillis = tt.ttl, new(tt.silence*1000), tt.expiresIn*1000
-		for _, path := range []string{lockPage, "/ui/leases/a1", "/ui/locks?search=host&leases_after=a0", hostPage} {
+		paths := []string{"/ui/", lockPage, "/ui/leases/a1", "/ui/locks?search=host&leases_after=a0", hostPage}
+		for _, path := range paths {
 			_, html := visit(t, f, httptest.NewRequest("GET", path, nil))
 			for _, text := range []string{heard, silent, dead} {
 				if strings.Contains(html, text) != (text == tt.want) {
