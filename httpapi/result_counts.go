@@ -33,7 +33,10 @@ func (x *requestContext) countRequest(r *http.Request, err error) {
 	if errors.Is(err, lease.ErrNotBatchable) {
 		return // its client sends ordinary acquires instead
 	}
-	if err != nil && x.statusCode != 0 { // the client has left during the response
+	switch hasLeftDuringResponse := err != nil && x.statusCode != 0; {
+	case hasLeftDuringResponse && rt.countedAs == asRenewal:
+		err = nil // another node may have been faster
+	case hasLeftDuringResponse:
 		err = context.Canceled
 	}
 	x.server.countResults(rt.countedAs, err, x.uncounted)
