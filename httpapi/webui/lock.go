@@ -91,6 +91,9 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 }
 
 func (c *lockContent) news() string {
+	if len(c.Holders) == 0 && c.ClosedForMillis > 0 {
+		return "The lock is closed."
+	}
 	if len(c.Holders) == 0 {
 		return "The lock is free."
 	}

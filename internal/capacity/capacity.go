@@ -79,7 +79,7 @@ func (t Trouble) IsFull() bool { return t.Fullest.State == api.TableFull }
 var descriptions = map[string]struct{ contents, refused, advice string }{
 	Locks: {
 		"locks and leases", "new locks, leases and waits",
-		"Release locks in the group's largest namespaces, add groups, or raise --max-group-bytes.",
+		"Release locks in the group's largest namespaces, raise --max-group-bytes, or add groups if several namespaces fill it.",
 	},
 	Keys: {
 		"idempotency keys", "acquires and new leases with a key",

@@ -221,7 +221,7 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var l api.LeaseState
+	var l api.Lease
 	if err := c.read(ctx, path, &l); err != nil {
 		return err
 	}
@@ -244,7 +244,11 @@ func (c *leasesCall) endLease(ctx context.Context) error {
 		return err
 	}
 	return c.print(ended, func(out io.Writer) {
-		fmt.Fprintf(out, "ended the lease of %q; %s\n", cli.SanitizeText(l.Owner), describeTaken(ended.Count(), lockDelay))
+		effect := describeTaken(ended.Count(), lockDelay)
+		if len(l.Waiting) > 0 {
+			effect += "; its wait for " + countedNoun(uint64(len(l.Waiting)), "lock", "locks") + " is refused"
+		}
+		fmt.Fprintf(out, "ended the lease of %q; %s\n", cli.SanitizeText(l.Owner), effect)
 	})
 }
 

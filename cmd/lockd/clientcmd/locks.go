@@ -288,6 +288,12 @@ func writeWaits(out io.Writer, v *api.Waits) {
 	}
 	for _, circle := range v.Deadlocks {
 		fmt.Fprintln(out, "DEADLOCK: "+deadlockText(circle))
+		for _, l := range circle {
+			if l.WaitingLeaseID != "" {
+				lock := cli.SanitizeText(l.WaitsFor.Namespace + "/" + l.WaitsFor.Lock)
+				fmt.Fprintf(out, "  the wait for %s has the lease %s\n", lock, l.WaitingLeaseID)
+			}
+		}
 	}
 	if len(v.Waits) == 0 {
 		fmt.Fprintln(out, "nobody waits for a lock")
