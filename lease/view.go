@@ -338,8 +338,8 @@ type WaitListOptions struct {
 	// HoldersOnly leaves out the waits for a single lock of leases that hold no lock in any
 	// group. Only the others can be part of a deadlock.
 	HoldersOnly bool
-	// HoldsOthers, if set, keeps the waits of the leases whose callers hold locks under other leases.
-	HoldsOthers func(ID) bool
+	// HoldsOthers, if set, has the leases whose waits stay because their callers hold locks under other leases.
+	HoldsOthers interface{ Contains(ID) bool }
 	MaxHolders  int // listed for each lock
 }
 
@@ -355,7 +355,7 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 		}
 		scanned++
 		l := s.leaseRecord(r.lease)
-		mayBlockOthers := l.mayHoldLocks() || r.isMultilock() || o.HoldsOthers != nil && o.HoldsOthers(r.lease)
+		mayBlockOthers := l.mayHoldLocks() || r.isMultilock() || o.HoldsOthers != nil && o.HoldsOthers.Contains(r.lease)
 		if l.endRecord != nil || o.HoldersOnly && !mayBlockOthers {
 			continue
 		}

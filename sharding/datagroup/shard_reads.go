@@ -139,7 +139,7 @@ func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) queryReply {
 	var holding holdingWaiters
 	if q.HoldersOnly {
 		holding = s.leader.waiting.heldLeases.byLease()
-		o.MaxHolders, o.HoldsOthers = maxDeadlockHolders, holding.contains
+		o.MaxHolders, o.HoldsOthers = maxDeadlockHolders, holding
 	}
 	count := int64(s.State.Stats().Waiters)
 	return s.startScan(now, "", func(state *lease.State) (*shardpb.Page, []lease.Intent) {
