@@ -19,6 +19,10 @@ const (
 	maxQuietEntries = 6
 	// maxQuietRequests is how many requests a leader may receive in that time for each data group of the cluster.
 	maxQuietRequests = 40
+	// maxWindowsWithChanges is for how many windows a new change of the cluster excuses its work.
+	maxWindowsWithChanges = 5
+
+	queuedChanges = "changes queued" // in Sim.eventCounts
 )
 
 // groupActivity is a reading of the counters of a group.
@@ -44,13 +48,18 @@ func (m *checkedMachine) ScreenProposal(data []byte) (refusal any) {
 }
 
 // expectQuiet reports a group that is busy during the next quietWindow.
-func (s *Sim) expectQuiet() {
+func (s *Sim) expectQuiet() { s.expectQuietUnless(func() bool { return false }) }
+
+func (s *Sim) expectQuietUnless(isExcused func() bool) {
 	before := make(map[consensus.GroupID]groupActivity)
 	for id, r := range s.reference.groupRecords {
 		before[id] = r.activity()
 	}
 	duplicatesBefore := s.eventCounts["late duplicates"]
 	s.scheduleAfter(quietWindow, func() {
+		if isExcused() {
+			return
+		}
 		injected := s.eventCounts["late duplicates"] - duplicatesBefore
 		for _, id := range slices.Sorted(maps.Keys(before)) {
 			was, is := before[id], s.reference.groupRecords[id].activity()
@@ -65,10 +74,16 @@ func (s *Sim) expectQuiet() {
 	})
 }
 
-// checkQuiet runs the cluster for a while after its clients have left.
+// checkQuiet runs the cluster for a while after its clients have left. The controller may still begin to balance
+// replicas, or the operator to end a drain. The next window counts then.
 func (s *Sim) checkQuiet() {
-	s.expectQuiet()
-	s.runEventsUntil(s.now+quietWindow, nil)
+	for window, isExcused := 0, true; isExcused && s.violation == nil; window++ {
+		before := s.eventCounts[queuedChanges]
+		hasExcuse := func() bool { return s.eventCounts[queuedChanges] > before && window < maxWindowsWithChanges }
+		s.expectQuietUnless(hasExcuse)
+		s.runEventsUntil(s.now+quietWindow, nil)
+		isExcused = hasExcuse()
+	}
 }
 
 // pauseIfRequested keeps a client from beginning new work before clientsPausedUntil.

@@ -89,6 +89,7 @@ func (w *referenceModel) applySystemEntry(n *simulatedNode, r *groupRecord, e co
 		}
 		s.eventCounts["changes: "+op.SetChangeState.State.String()]++
 	case *shardpb.SystemCommand_QueueChange:
+		s.eventCounts[queuedChanges]++
 		if c := op.QueueChange.Change; c.Kind == shardpb.ChangeKind_CHANGE_RESET_GROUP && applied.Change == e.Index {
 			w.noteReset(consensus.GroupID(c.Group))
 		} else if _, known := w.openChanges[applied.Change]; !known && applied.Change == e.Index {
