@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"lockd/client"
+	"lockd/internal/testing/adapter"
 )
 
 // Only one of the client's addresses works, as with a name whose IPv6 address refuses connections. The client prefers
@@ -30,12 +31,18 @@ func oneAddressLeft(s *scene) {
 	call := s.enqueue(c, s.lock)
 	isQueued.Store(true)
 
+	s.requireStaysAhead(call, release, func() { s.await("the client's first request is over", hasTimedOut.Load) })
+}
+
+// requireStaysAhead queues a rival behind the client's call, and requires that the call is still first after meanwhile.
+// release frees the lock.
+func (s *scene) requireStaysAhead(call *adapter.Call, release, meanwhile func()) {
 	later := s.rival(0, longTTL)
 	var laterErr error
 	var waiting sync.WaitGroup
 	waiting.Go(func() { _, laterErr = later.Lock(s.ctx, client.Exclusive(s.lock)) })
 	s.await("a rival is in the queue", func() bool { return slices.Contains(s.queue(s.lock), later.Owner) })
-	s.await("the client's first request is over", hasTimedOut.Load)
+	meanwhile()
 
 	release()
 	s.await("the lock has a new holder", func() bool { return s.state(s.lock).Held })

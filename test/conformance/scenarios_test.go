@@ -266,27 +266,13 @@ func proxyTimesOut(s *scene) {
 	release := s.rivalTakes(s.lock)
 	call := s.enqueue(c, s.lock)
 
-	later := s.rival(0, longTTL)
-	var laterErr error
-	var waiting sync.WaitGroup
-	waiting.Go(func() { _, laterErr = later.Lock(s.ctx, client.Exclusive(s.lock)) })
-	s.await("a rival is in the queue", func() bool { return slices.Contains(s.queue(s.lock), later.Owner) })
-	before := timeouts.Load()
-	s.await("the proxy has ended four requests", func() bool {
-		s.requireWaiting(call)
-		return timeouts.Load() >= before+4
+	s.requireStaysAhead(call, release, func() {
+		before := timeouts.Load()
+		s.await("the proxy has ended four requests", func() bool {
+			s.requireWaiting(call)
+			return timeouts.Load() >= before+4
+		})
 	})
-
-	release()
-	s.await("the lock has a new holder", func() bool { return s.state(s.lock).Held })
-	if !s.isHeldByClient(s.lock) {
-		s.t.Fatalf("the client has lost its place in the queue")
-	}
-	s.requireGrant(call, s.lock)
-	s.release(call, s.lock)
-	if waiting.Wait(); laterErr != nil {
-		s.t.Fatalf("the rival in the queue: %v", laterErr)
-	}
 }
 
 // Behind a proxy that changes paths, a name still means the same lock. A rival holds the lock that the proxy would
