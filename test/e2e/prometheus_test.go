@@ -59,6 +59,8 @@ scrape_configs: [{job_name: lockd, file_sd_configs: [{files: [targets.yml]}]}]}`
 	p := runPrometheus(t, dir)
 	// A counter's first sample is no increase, so nothing may happen before it.
 	p.await(fmt.Sprint("count(lockd_node_info) == ", len(c.Nodes)))
+	// Until the next evaluation, alerts about the nodes that were scraped last are still pending.
+	p.awaitEvaluation()
 	return p
 }
 
