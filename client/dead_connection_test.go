@@ -63,6 +63,7 @@ func testDeadConnections(t *testing.T, isTLS bool) {
 	const lockCount, ttl, promised = 20, 1500 * time.Millisecond, time.Minute
 	var acquires sync.WaitGroup
 	acquires.Add(lockCount)
+	var arrived sync.Map // by path, because the client sends a slow acquire again
 	listener := &brittleListener{}
 	renewed := make(chan struct{}, 1)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +72,9 @@ func testDeadConnections(t *testing.T, isTLS bool) {
 		var answer any = struct{}{}
 		switch {
 		case request.isFor("acquire"):
-			acquires.Done()
+			if _, isCopy := arrived.LoadOrStore(r.URL.Path, true); !isCopy {
+				acquires.Done()
+			}
 			acquires.Wait() // so that the client has several connections
 			answer = grantFor(promised)
 		case request.isFor("keepalive"):
