@@ -1,8 +1,6 @@
 package datagroup
 
 import (
-	"encoding/binary"
-	"math"
 	"slices"
 	"sort"
 	"sync"
@@ -13,14 +11,13 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// A feed drops events after feedKeepTime, and the oldest ones when it has more than
-// feedMaxBytes, so that a busy group cannot fill the memory. It keeps the last
-// feedKeepEvents, unless they exceed its part of the node's memory budget.
+// A feed drops events after feedKeepTime, except the last feedKeepEvents. It drops the oldest ones earlier if it
+// exceeds its part of the node's budget for events (LimitBytes).
 const (
 	feedKeepTime   = 10 * time.Minute
 	feedKeepEvents = 10_000
-	feedMaxBytes   = 32 << 20
-	feedBlockBytes = 64 << 10
+	// feedInitialLimit applies until LimitBytes is called.
+	feedInitialLimit = 4 << 20
 )
 
 // streamReadBytes bounds the events that a subscription decodes at a time. A decoded block is several times as large
@@ -31,14 +28,14 @@ const streamReadBytes = 4 << 10
 // replica has a feed, so that any of their nodes can serve it.
 //
 // The group's goroutine appends events; any goroutine may read them. The encoded events
-// are in blocks that only grow at their end, so that a reader decodes them without
-// holding mu.
+// are in blocks whose bytes are never overwritten, so that a reader decodes them without
+// holding mu. All blocks but the newest are compressed.
 type eventFeed struct {
 	mu          sync.Mutex
 	eventBlocks []*feedBlock // oldest first
 	nextBlock   uint64       // number of the next new block
 	eventCount  int
-	totalBytes  int
+	totalBytes  int    // of the blocks' data
 	budgetBytes int64  // see LimitBytes
 	lastIndex   uint64 // index of the newest event
 	// trimmedIndex is the index up to which events were dropped.
@@ -55,15 +52,8 @@ type missingEvents struct {
 	index  uint64
 }
 
-type feedBlock struct {
-	lastIndex     uint64        // index of its last event
-	lastEventAt   time.Duration // when its last event was recorded
-	eventCount    int
-	encodedEvents []byte
-}
-
 func newEventFeed() *eventFeed {
-	return &eventFeed{budgetBytes: math.MaxInt64, subscriptions: make(map[string]map[*Subscription]struct{})}
+	return &eventFeed{budgetBytes: feedInitialLimit, subscriptions: make(map[string]map[*Subscription]struct{})}
 }
 
 // resetToIndex drops all events when a snapshot has replaced the state. It has no events
@@ -115,28 +105,32 @@ func (f *eventFeed) recordEvent(now time.Duration, e *lease.Event) {
 	b := f.blockWithRoom(now, e)
 	for s := range f.subscriptions[e.Namespace] {
 		if !s.mayHaveEvents {
-			s.position = feedCursor{blockNumber: f.nextBlock - 1, offset: len(b.encodedEvents)}
+			s.position = feedCursor{blockNumber: f.nextBlock - 1, offset: b.encodedBytes}
 			f.notifySubscription(s)
 		}
 	}
-	size := len(b.encodedEvents)
-	b.encodedEvents = appendEvent(b.encodedEvents, e)
+	b.data = appendEvent(b.data, e)
+	f.totalBytes += len(b.data) - b.encodedBytes
+	b.encodedBytes = len(b.data)
 	b.lastIndex, b.lastEventAt = e.Index, now
 	b.eventCount++
 	f.eventCount++
-	f.totalBytes += len(b.encodedEvents) - size
 	f.lastIndex = e.Index
 }
 
 func (f *eventFeed) blockWithRoom(now time.Duration, e *lease.Event) *feedBlock {
 	need := eventSize(e)
 	if n := len(f.eventBlocks); n > 0 {
-		if b := f.eventBlocks[n-1]; cap(b.encodedEvents)-len(b.encodedEvents) >= need {
+		b := f.eventBlocks[n-1]
+		if cap(b.data)-len(b.data) >= need {
 			return b
 		}
+		f.totalBytes -= len(b.data)
+		b.compress()
+		f.totalBytes += len(b.data)
 	}
 	f.trimBlocks(now)
-	b := &feedBlock{encodedEvents: make([]byte, 0, max(feedBlockBytes, need))}
+	b := &feedBlock{data: make([]byte, 0, max(feedBlockBytes, need))}
 	f.eventBlocks = append(f.eventBlocks, b)
 	f.nextBlock++
 	f.trimToBudget()
@@ -146,7 +140,7 @@ func (f *eventFeed) blockWithRoom(now time.Duration, e *lease.Event) *feedBlock 
 func (f *eventFeed) trimBlocks(now time.Duration) {
 	for len(f.eventBlocks) > 0 {
 		b := f.eventBlocks[0]
-		if f.eventCount-b.eventCount < feedKeepEvents || (b.lastEventAt+feedKeepTime > now && f.totalBytes < feedMaxBytes) {
+		if f.eventCount-b.eventCount < feedKeepEvents || b.lastEventAt+feedKeepTime > now {
 			return
 		}
 		f.dropOldestBlock()
@@ -156,13 +150,13 @@ func (f *eventFeed) trimBlocks(now time.Duration) {
 func (f *eventFeed) dropOldestBlock() {
 	b := f.eventBlocks[0]
 	f.eventCount -= b.eventCount
-	f.totalBytes -= len(b.encodedEvents)
+	f.totalBytes -= len(b.data)
 	f.trimmedIndex = b.lastIndex
 	f.eventBlocks[0] = nil
 	f.eventBlocks = f.eventBlocks[1:]
 }
 
-// Bytes returns the size of the events.
+// Bytes returns the memory that the events take.
 func (f *eventFeed) Bytes() int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -193,7 +187,7 @@ func (f *eventFeed) notifySubscription(s *Subscription) {
 	}
 }
 
-// feedCursor is a position in a feed: the number of a block, and an offset in it.
+// feedCursor is a position in a feed: the number of a block, and an offset in its uncompressed events.
 type feedCursor struct {
 	blockNumber uint64
 	offset      int
@@ -205,7 +199,7 @@ type Subscription struct {
 	feed          *eventFeed
 	namespace     string
 	namespaceHash uint64
-	readBytes     int // how much of a block NextEvents decodes
+	readBytes     int // how many bytes of encoded events NextEvents returns, roughly
 	AfterIndex    uint64
 	EventsReady   chan struct{} // gets a value when NextEvents may have events
 
@@ -240,12 +234,15 @@ func (f *eventFeed) IsFollowed() bool {
 	return len(f.subscriptions) > 0
 }
 
+// oldestBlock returns the number of eventBlocks[0].
+func (f *eventFeed) oldestBlock() uint64 { return f.nextBlock - uint64(len(f.eventBlocks)) }
+
 // cursorAfter returns the start of the first block with an event above index. If there is
 // none, it returns the end of the last block, to which the next event may be added.
 func (f *eventFeed) cursorAfter(index uint64) feedCursor {
 	i := sort.Search(len(f.eventBlocks), func(i int) bool { return f.eventBlocks[i].lastIndex > index })
 	if i > 0 && i == len(f.eventBlocks) {
-		return feedCursor{blockNumber: f.nextBlock - 1, offset: len(f.eventBlocks[i-1].encodedEvents)}
+		return feedCursor{blockNumber: f.nextBlock - 1, offset: f.eventBlocks[i-1].encodedBytes}
 	}
 	return feedCursor{blockNumber: f.nextBlock - uint64(len(f.eventBlocks)-i)}
 }
@@ -265,21 +262,16 @@ func (s *Subscription) Close() {
 // nil, EventsReady signals the next ones. lost tells that the feed has dropped unread
 // events.
 func (s *Subscription) NextEvents() (events []*leasepb.Event, lost bool) {
-	for {
-		data, more, gone := s.takeUnread()
-		lost = lost || gone
-		for len(data) > 0 {
-			rest, e := readEvent(data, s.namespace)
-			data = rest
-			if e != nil && e.Index > s.AfterIndex {
-				s.AfterIndex = e.Index
-				events = append(events, e)
-			}
+	for len(events) == 0 && !lost {
+		var block feedBlock
+		var offset int
+		if block, offset, lost = s.unreadBlock(); block.data == nil {
+			break
 		}
-		if !more || lost || len(events) > 0 {
-			return events, lost
-		}
+		events, offset = s.decodeEvents(&block, offset)
+		s.advanceTo(offset)
 	}
+	return events, lost
 }
 
 // SeenIndex returns the index up to which NextEvents has returned all events.
@@ -292,137 +284,60 @@ func (s *Subscription) SeenIndex() uint64 {
 	return max(s.AfterIndex, s.feed.lastIndex)
 }
 
-// takeUnread returns about readBytes of the unread events of one block. more tells that there may be others.
-func (s *Subscription) takeUnread() (data []byte, more, lost bool) {
+// unreadBlock returns a copy of the block at the subscription's position, and the offset in it. The block has no data
+// if all events were read.
+func (s *Subscription) unreadBlock() (block feedBlock, offset int, lost bool) {
 	f := s.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !s.mayHaveEvents {
-		return nil, false, false
+		return feedBlock{}, 0, false
 	}
-	oldest := f.nextBlock - uint64(len(f.eventBlocks))
 	if floor := f.trimmedIndexOf(s.namespaceHash); s.AfterIndex < floor {
 		lost = true
 		s.AfterIndex = floor
 	}
-	if s.position.blockNumber < oldest {
+	if oldest := f.oldestBlock(); s.position.blockNumber < oldest {
 		s.position = feedCursor{blockNumber: oldest}
 	}
 	if s.position.blockNumber >= f.nextBlock {
 		s.mayHaveEvents = false
-		return nil, false, lost
+		return feedBlock{}, 0, lost
 	}
-	b := f.eventBlocks[s.position.blockNumber-oldest]
-	data = b.encodedEvents[s.position.offset:len(b.encodedEvents):len(b.encodedEvents)]
-	if end := eventBoundary(data, s.readBytes); end < len(data) {
-		s.position.offset += end
-		return data[:end], true, lost
-	}
-	if s.position.blockNumber+1 < f.nextBlock {
-		s.position = feedCursor{blockNumber: s.position.blockNumber + 1}
-		return data, true, lost
-	}
-	s.position.offset = len(b.encodedEvents)
-	s.mayHaveEvents = false
-	return data, false, lost
+	return *f.eventBlocks[s.position.blockNumber-f.oldestBlock()], s.position.offset, lost
 }
 
-// An encoded event begins with its length and namespace, so that a reader skips those of
-// other namespaces without decoding them.
-
-// eventBoundary returns the first end of an event at or after offset, or the length of b.
-func eventBoundary(b []byte, offset int) (end int) {
-	if len(b) <= offset {
-		return len(b)
-	}
-	for end < offset {
-		end += 4 + int(binary.LittleEndian.Uint32(b[end:]))
-	}
-	return end
-}
-
-// eventSize returns an upper bound of the encoded size.
-func eventSize(e *lease.Event) int {
-	size := len(e.Namespace) + len(e.Lock) + len(e.Lease) + len(e.Owner) + len(e.Reason) + 11*binary.MaxVarintLen64
-	if slots := e.Slots(); len(slots) > 0 {
-		size += (1 + len(slots)) * binary.MaxVarintLen32
-	}
-	for _, name := range e.Resources() {
-		size += binary.MaxVarintLen32 + len(name)
-	}
-	return size
-}
-
-func appendEvent(b []byte, e *lease.Event) []byte {
-	// The length, which is filled in at the end.
-	start := len(b)
-	b = append(b, 0, 0, 0, 0)
-	b = appendText(b, e.Namespace)
-	b = binary.AppendUvarint(b, e.Index)
-	b = binary.AppendUvarint(b, uint64(e.Type))
-	b = binary.AppendUvarint(b, uint64(e.Mode))
-	b = binary.AppendUvarint(b, e.Token)
-	b = binary.AppendUvarint(b, uint64(e.AtUnixMs))
-	b = appendText(b, e.Lock)
-	b = append(b, e.Lease[:]...)
-	b = appendText(b, e.Owner)
-	b = appendText(b, e.Reason)
-	if slots := e.Slots(); len(slots) > 0 { // other events end here
-		b = binary.AppendUvarint(b, uint64(len(slots)))
-		for _, slot := range slots {
-			b = binary.AppendUvarint(b, uint64(slot))
+// decodeEvents returns about readBytes of the subscription's events from an offset on, and the offset behind them.
+func (s *Subscription) decodeEvents(block *feedBlock, offset int) (events []*leasepb.Event, end int) {
+	block.withEvents(func(encoded []byte) {
+		data := encoded[offset:]
+		for size := 0; len(data) > 0 && size < s.readBytes; {
+			rest, e := readEvent(data, s.namespace)
+			if e != nil && e.Index > s.AfterIndex {
+				s.AfterIndex = e.Index
+				events = append(events, e)
+				size += len(data) - len(rest)
+			}
+			data = rest
 		}
-		for _, name := range e.Resources() {
-			b = appendText(b, name)
-		}
+		end = len(encoded) - len(data)
+	})
+	return events, end
+}
+
+// advanceTo notes that the subscription has read its block up to an offset.
+func (s *Subscription) advanceTo(offset int) {
+	f := s.feed
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s.position.offset = offset
+	number, oldest := s.position.blockNumber, f.oldestBlock()
+	switch {
+	case number < oldest: // dropped meanwhile; unreadBlock reports a loss
+	case offset < f.eventBlocks[number-oldest].encodedBytes:
+	case number+1 < f.nextBlock:
+		s.position = feedCursor{blockNumber: number + 1}
+	default:
+		s.mayHaveEvents = s.AfterIndex < f.trimmedIndexOf(s.namespaceHash) // a move may have ended meanwhile
 	}
-	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start-4))
-	return b
 }
-
-// readEvent decodes the first event of b, or returns nil if it is of another namespace.
-// rest are the bytes behind it.
-func readEvent(b []byte, namespace string) (rest []byte, e *leasepb.Event) {
-	end := 4 + binary.LittleEndian.Uint32(b)
-	r := eventReader(b[4:end])
-	rest = b[end:]
-	if string(r.text()) != namespace {
-		return rest, nil
-	}
-	e = &leasepb.Event{Namespace: namespace, Index: r.uvarint()}
-	e.Type, e.Mode = leasepb.EventType(r.uvarint()), leasepb.Mode(r.uvarint())
-	e.Token, e.AtUnixMs = r.uvarint(), int64(r.uvarint())
-	e.Lock = string(r.text())
-	e.Lease = slices.Clone(r.next(len(lease.ID{})))
-	e.Owner, e.Reason = string(r.text()), string(r.text())
-	if len(r) > 0 {
-		for range r.uvarint() {
-			e.Slots = append(e.Slots, int32(r.uvarint()))
-		}
-	}
-	for len(r) > 0 {
-		e.Resources = append(e.Resources, string(r.text()))
-	}
-	return rest, e
-}
-
-func appendText(b []byte, s string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
-}
-
-// eventReader decodes the output of appendEvent in the same process, without errors.
-type eventReader []byte
-
-func (r *eventReader) next(length int) []byte {
-	b := (*r)[:length]
-	*r = (*r)[length:]
-	return b
-}
-
-func (r *eventReader) uvarint() uint64 {
-	v, n := binary.Uvarint(*r)
-	*r = (*r)[n:]
-	return v
-}
-
-func (r *eventReader) text() []byte { return r.next(int(r.uvarint())) }

@@ -129,7 +129,7 @@ func TestFeedIsBoundedInBytes(t *testing.T) {
 	for i := uint64(1); i <= 1_000_000; i++ {
 		f.recordEvent(0, event(i, "jobs", "l"))
 	}
-	if f.totalBytes > feedMaxBytes+2*feedBlockBytes {
+	if f.totalBytes > feedInitialLimit+feedBlockBytes {
 		t.Fatalf("%d bytes", f.totalBytes)
 	}
 }
@@ -138,7 +138,7 @@ func TestFeedFollowsTheNodeBudget(t *testing.T) {
 	const limit = 3 * feedBlockBytes
 	f := newEventFeed()
 	late := f.Subscribe("jobs", 0)
-	for i := uint64(1); i <= 9000; i++ {
+	for i := uint64(1); i <= 30_000; i++ {
 		f.recordEvent(0, event(i, "jobs", "l"))
 	}
 	f.LimitBytes(limit)
@@ -148,7 +148,7 @@ func TestFeedFollowsTheNodeBudget(t *testing.T) {
 	if _, lost := drain(late); !lost {
 		t.Error("a subscriber is not notified of the dropped events")
 	}
-	for i := uint64(9001); i <= 20_000; i++ {
+	for i := uint64(30_001); i <= 60_000; i++ {
 		f.recordEvent(0, event(i, "jobs", "l"))
 		if got, lost := drain(late); lost || len(got) != 1 || f.Bytes() > limit+feedBlockBytes {
 			t.Fatalf("event %d: got %v, lost %v, %d bytes", i, got, lost, f.Bytes())
