@@ -66,6 +66,7 @@ func (f *eventFeed) resetToIndex(index uint64) {
 	f.trimmedIndex, f.lastIndex, f.missingEvents = index, index, nil
 	for _, subs := range f.subscriptions {
 		for s := range subs {
+			s.idleUpTo = 0
 			f.notifySubscription(s)
 		}
 	}
@@ -81,6 +82,7 @@ func (f *eventFeed) noteMovedRanges(ranges []*leasepb.HashRange, index uint64) {
 	for _, subs := range f.subscriptions {
 		for s := range subs {
 			if lease.InRanges(ranges, s.namespaceHash) {
+				s.idleUpTo = 0
 				f.notifySubscription(s)
 			}
 		}
@@ -106,6 +108,7 @@ func (f *eventFeed) recordEvent(now time.Duration, e *lease.Event) {
 	for s := range f.subscriptions[e.Namespace] {
 		if !s.mayHaveEvents {
 			s.position = feedCursor{blockNumber: f.nextBlock - 1, offset: b.encodedBytes}
+			s.idleUpTo = f.lastIndex
 			f.notifySubscription(s)
 		}
 	}
@@ -206,6 +209,9 @@ type Subscription struct {
 	// Guarded by eventFeed.mu.
 	position      feedCursor
 	mayHaveEvents bool // there may be events at or after position
+	// idleUpTo is an index up to which the subscription had read all its events when the next one woke it. The feed
+	// may drop those of other namespaces up to there without a loss. A move or a snapshot resets it to 0.
+	idleUpTo uint64
 }
 
 // Subscribe returns a subscription to the events of a namespace with an index greater
@@ -294,7 +300,7 @@ func (s *Subscription) unreadBlock() (block feedBlock, offset int, lost bool) {
 		return feedBlock{}, 0, false
 	}
 	if floor := f.trimmedIndexOf(s.namespaceHash); s.AfterIndex < floor {
-		lost = true
+		lost = s.idleUpTo < floor
 		s.AfterIndex = floor
 	}
 	if oldest := f.oldestBlock(); s.position.blockNumber < oldest {

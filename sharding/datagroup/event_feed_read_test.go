@@ -1,6 +1,11 @@
 package datagroup
 
-import "testing"
+import (
+	"math"
+	"testing"
+
+	"lockd/lease/leasepb"
+)
 
 // A stream keeps what it has decoded until its client reads it.
 func TestSubscriptionDecodesFewEventsAtATime(t *testing.T) {
@@ -15,5 +20,36 @@ func TestSubscriptionDecodesFewEventsAtATime(t *testing.T) {
 	}
 	if rest, lost := drain(s); len(first)+len(rest) != 3000 || lost {
 		t.Errorf("read %d and %d events; lost: %v", len(first), len(rest), lost)
+	}
+}
+
+// The events that were dropped are all of other namespaces.
+func TestIdleSubscriptionLosesNothingToABusyNamespace(t *testing.T) {
+	const last = 5000
+	for name, tt := range map[string]struct {
+		meanwhile func(*eventFeed)
+		wantLost  bool
+	}{
+		"nothing else": {func(*eventFeed) {}, false},
+		"a snapshot":   {func(f *eventFeed) { f.resetToIndex(last + 1) }, true},
+		"a move":       {func(f *eventFeed) { f.noteMovedRanges([]*leasepb.HashRange{{Last: math.MaxUint64}}, last+1) }, true},
+		"its event is dropped": {func(f *eventFeed) {
+			for i := range uint64(last) {
+				f.recordEvent(0, event(last+2+i, "busy", "l"))
+			}
+		}, true},
+	} {
+		f := newEventFeed()
+		f.LimitBytes(0)
+		s := f.Subscribe("quiet", 0)
+		drain(s)
+		for i := range uint64(last) {
+			f.recordEvent(0, event(i+1, "busy", "l"))
+		}
+		f.recordEvent(0, event(last+1, "quiet", "l"))
+		tt.meanwhile(f)
+		if got, lost := drain(s); lost != tt.wantLost || !lost && len(got) != 1 {
+			t.Errorf("%s: lost %v, read %v", name, lost, got)
+		}
 	}
 }
