@@ -318,7 +318,7 @@ paths:
       description: |
         Server-sent events named `acquired`, `released`, `expired`, `queued`, `cancelled`, `forced` and `updated`, each
         with an `Event` as its data and its index as its id. A comment is sent every 15 seconds. Events are kept for ten
-        minutes; if requested ones are gone, the stream begins with the event `lost`.
+        minutes, or less under heavy load; if requested ones are gone, the stream begins with the event `lost`.
       parameters:
         - {name: prefix, in: query, description: Only locks whose names have this prefix., schema: {type: string, maxLength: 512}}
         - {name: until, in: query, description: "Ends the stream after this index, and before it waits for an event.", schema: {type: integer, format: int64, minimum: 1}}

@@ -16,15 +16,18 @@ const (
 	memoryCheckInterval = 100 * time.Millisecond
 	fullNoticeInterval  = routing.FullNoticeLifetime / 6
 	fullWarningInterval = time.Minute
+	// maxEventBytes bounds the events of all groups on a node, however much memory it has: some 800,000 events.
+	maxEventBytes = 16 << 20
 )
 
 // memoryBudget is Config.MemoryBytes. Four sevenths are for records, which only clients can free, and two for
-// remembered keys. The last one is for what a node can drop by itself: a quarter of it for logs, and the rest for events.
+// remembered keys. The last one is for what a node can drop by itself: a quarter of it for logs, and the rest, up to
+// maxEventBytes, for events.
 type memoryBudget int64
 
 func (b memoryBudget) records() int64 { return int64(b) / 7 * 4 }
 func (b memoryBudget) keys() int64    { return int64(b) / 7 * 2 }
-func (b memoryBudget) events() int64  { return int64(b) / 28 * 3 }
+func (b memoryBudget) events() int64  { return min(int64(b)/28*3, maxEventBytes) }
 
 // logLimit returns how much of its log each replica may keep in memory.
 func (b memoryBudget) logLimit(replicas int) int64 {

@@ -44,6 +44,16 @@ func TestKeysHaveTheirOwnPartOfTheBudget(t *testing.T) {
 	}
 }
 
+func TestEventsOfALargeNodeShareOneBudget(t *testing.T) {
+	const budget, quiet = memoryBudget(64 << 30), 1000
+	for _, busyGroups := range []int{1, 4, 64} {
+		limit := budget.feedLimit(append(slices.Repeat([]int64{1 << 30}, busyGroups), quiet))
+		if want := (maxEventBytes - quiet) / int64(busyGroups); limit != want {
+			t.Errorf("%d busy groups may keep %d bytes each, want %d", busyGroups, limit, want)
+		}
+	}
+}
+
 func TestFeedLimit(t *testing.T) {
 	const budget = memoryBudget(2800) // 300 for events
 	for name, tt := range map[string]struct {
