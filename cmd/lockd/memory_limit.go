@@ -12,8 +12,8 @@ import (
 	"lockd/lease"
 )
 
-// A node divides its memory: 7/16 for its replicas, 1/4 for the connections of clients, and 1/16 for the store's
-// memtables. The rest is for the program, the kernel's sockets and the garbage collector.
+// A node divides its memory: 7/16 for its replicas, 1/4 for the connections of clients, and up to 1/16 for the
+// store's memtables. The rest is for the program, the kernel's sockets and the garbage collector.
 const (
 	// assumedMemory is the size of the memory if the system does not report it.
 	assumedMemory = 4 << 30

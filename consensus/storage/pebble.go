@@ -29,7 +29,7 @@ type PebbleConfig struct {
 	NewestFormat, OldestFormat uint64
 	// MaxOpenFiles limits the number of open tables; 0 means Pebble's default.
 	MaxOpenFiles int
-	// MemoryBytes limits the size of all memtables together, within 4 MiB and 128 MiB; 0 means the most.
+	// MemoryBytes limits the size of all memtables together, within 4 MiB and 32 MiB; 0 means the most.
 	MemoryBytes int64
 	// StallLimit is how long one disk operation may take before the store fails with ErrStalled;
 	// 0 means no limit.

@@ -18,10 +18,9 @@ import (
 // Pebble's settings suit a raft log: each entry is written once, soon deleted after a
 // snapshot, and rarely read.
 const (
-	// memTableBytes is also the approximate size of a WAL. During a flush there are two
-	// memtables. Twice the size would save a seventh of the CPU time of a node that
-	// writes at full speed.
-	memTableBytes    = 32 << 20
+	// memTableBytes is also the approximate size of a WAL. A busy store has two memtables
+	// in memory, because Pebble keeps the flushed one for reuse.
+	memTableBytes    = 8 << 20
 	minMemTableBytes = 1 << 20
 	// maxMemTables is the number of memtables at which Pebble stalls writes until one is
 	// flushed.
@@ -31,7 +30,7 @@ const (
 	// l0Compaction and l0StopWrites allow many tables in L0. Reads stay cheap, because
 	// the entries of a group are next to each other, and most entries are deleted before
 	// a compaction would pay off.
-	l0Compaction = 8
+	l0Compaction = 32
 	l0StopWrites = 1000
 )
 
