@@ -40,9 +40,9 @@ const (
 func startClusterSizes(h *harness, o options) (all []measuredServer) {
 	for _, size := range clusterSizes {
 		s := startCluster(h, o, size.name, o.lockd, "--groups", fmt.Sprint(size.groups))
-		h.check(holdLocks("http://"+s.addrs[0], size.heldLocks))
+		h.check(holdLocks(s, size.heldLocks))
 		if size.waitersEachGroup > 0 {
-			queueWaiters(h, s.addrs, size)
+			queueWaiters(h, s, size)
 		}
 		all = append(all, s)
 	}
@@ -51,25 +51,28 @@ func startClusterSizes(h *harness, o options) (all []measuredServer) {
 
 // holdLocks acquires locks that nobody releases. The leases are in different namespaces, and
 // so in all groups.
-func holdLocks(url string, count int) error {
+func holdLocks(s measuredServer, count int) error {
 	var leases errgroup.Group
 	for i := 0; i*locksPerLease < count; i++ {
 		leases.Go(func() error {
-			return holdNamespace(url, fmt.Sprint("held-", i), min(locksPerLease, count-i*locksPerLease))
+			return holdNamespace(s, fmt.Sprint("held-", i), min(locksPerLease, count-i*locksPerLease))
 		})
 	}
 	return leases.Wait()
 }
 
 // holdNamespace acquires locks of one namespace with one lease.
-func holdNamespace(url, namespace string, count int) error {
-	lease := proc.PostJSON(url, "/v1/leases", map[string]any{"namespace": namespace, "ttl": "24h"})
+func holdNamespace(s measuredServer, namespace string, count int) error {
+	options := map[string]any{"namespace": namespace, "ttl": "24h"}
+	lease := s.send(context.Background(), 0, http.MethodPost, "/v1/leases", options)
 	if lease.StatusCode != http.StatusCreated {
 		return fmt.Errorf("create a lease: %d %s %v", lease.StatusCode, lease.ProblemCode, lease.Err)
 	}
 	for first := 0; first < count; first += locksPerRequest {
-		request := map[string]any{"lease": lease.StringField("lease"), "locks": lockNames(namespace, first, min(locksPerRequest, count-first))}
-		if a := proc.PostJSON(url, "/v1/multilock/acquire", request); a.StatusCode != http.StatusOK {
+		locks := lockNames(namespace, first, min(locksPerRequest, count-first))
+		request := map[string]any{"lease": lease.StringField("lease"), "locks": locks}
+		a := s.send(context.Background(), 0, http.MethodPost, "/v1/multilock/acquire", request)
+		if a.StatusCode != http.StatusOK {
 			return fmt.Errorf("acquire locks: %d %s %v", a.StatusCode, a.ProblemCode, a.Err)
 		}
 	}
@@ -85,30 +88,24 @@ func lockNames(namespace string, first, count int) (names []map[string]string) {
 
 // queueWaiters fills the queues of one namespace in each group, until the end of the harness.
 // Each request waits in many queues.
-func queueWaiters(h *harness, addrs []string, size clusterSize) {
+func queueWaiters(h *harness, s measuredServer, size clusterSize) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var waiting sync.WaitGroup
 	h.Cleanup(func() { cancel(); waiting.Wait() })
-	url, done := "http://"+addrs[0], map[int64]bool{}
-	for i := 0; len(done) < size.groups; i++ {
-		namespace := fmt.Sprint("queues-", i)
-		group := proc.GetJSON(url, "/v1/cluster/ring?namespace="+namespace).NumberField("group")
-		if done[group] {
-			continue
-		}
-		done[group] = true
-		h.check(holdNamespace(url, namespace, locksPerRequest))
+	for _, namespace := range namespacesAcrossGroups(h, s, size.groups) {
+		h.check(holdNamespace(s, namespace, locksPerRequest))
 		requests := size.waitersEachGroup / locksPerRequest
 		for r := range requests {
 			waiting.Go(func() {
 				request := map[string]any{"wait": "10m", "locks": lockNames(namespace, 0, locksPerRequest)}
 				for ctx.Err() == nil { // again when the wait is over, or after a change of the leader
-					proc.SendRequest(ctx, http.MethodPost, "http://"+addrs[r%len(addrs)], "/v1/multilock/acquire", request, "")
+					s.send(ctx, r%len(s.addrs), http.MethodPost, "/v1/multilock/acquire", request)
 				}
 			})
 		}
 		proc.Eventually(h, time.Minute, "all requests wait", func() bool {
-			return proc.GetJSON(url, "/v1/namespaces/"+namespace+"/locks/n0").NumberField("queue_length") >= int64(requests)
+			lock := s.send(ctx, 0, http.MethodGet, "/v1/namespaces/"+namespace+"/locks/n0", nil)
+			return lock.NumberField("queue_length") >= int64(requests)
 		})
 	}
 }

@@ -2,94 +2,198 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
 
-	"lockd/bench/load"
 	"lockd/internal/testing/proc"
 )
 
-// startEtcd starts three nodes of etcd. Nothing is compacted while it is measured, so its
-// database may grow beyond the default quota.
-func startEtcd(h *harness, binary string, nodes int) measuredServer {
-	s := measuredServer{name: etcdName}
+// The users of a secured etcd. Each has a role of the same name.
+const (
+	etcdAdmin = "root"
+	etcdUser  = "bench"
+)
+
+func startEtcd(h *harness, o options) measuredServer {
+	s := measuredServer{name: etcdName, ca: o.ca}
+	newURL := func() string { return s.ca.url(proc.FreeAddress(h)) }
 	var peers, members []string
-	for i := range nodes {
-		s.addrs, peers = append(s.addrs, proc.FreeAddress(h)), append(peers, proc.FreeAddress(h))
-		members = append(members, fmt.Sprintf("e%d=http://%s", i, peers[i]))
+	for i := range o.nodes {
+		s.addrs, peers = append(s.addrs, newURL()), append(peers, newURL())
+		members = append(members, fmt.Sprintf("e%d=%s", i, peers[i]))
 	}
-	for i := range nodes {
-		cmd := exec.Command(binary, "--name", fmt.Sprint("e", i), "--data-dir", h.TempDir(), "--log-level", "error",
-			"--listen-client-urls", "http://"+s.addrs[i], "--advertise-client-urls", "http://"+s.addrs[i],
-			"--listen-peer-urls", "http://"+peers[i], "--initial-advertise-peer-urls", "http://"+peers[i],
-			"--initial-cluster", strings.Join(members, ","), "--quota-backend-bytes", strconv.Itoa(8<<30))
+	for i := range o.nodes {
+		name, dir := fmt.Sprint("e", i), h.TempDir()
+		cmd := exec.Command(o.etcd, "--name", name, "--data-dir", h.TempDir(), "--log-level", "fatal",
+			"--listen-client-urls", s.addrs[i], "--advertise-client-urls", s.addrs[i],
+			"--listen-client-http-urls", newURL(), // on a shared port, net/http would slow down gRPC over TLS
+			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
+			"--initial-cluster", strings.Join(members, ","),
+			"--quota-backend-bytes", strconv.Itoa(8<<30)) // nothing is compacted during a round
+		if s.ca != nil {
+			files := s.ca.issue(h, dir, name)
+			cmd.Args = append(cmd.Args, "--cert-file", files.certificate, "--key-file", files.key,
+				"--peer-cert-file", files.certificate, "--peer-key-file", files.key,
+				"--peer-trusted-ca-file", files.ca, "--peer-client-cert-auth",
+				"--bcrypt-cost", "4") // the minimum, because hundreds of clients log in before each round
+		}
+		cmd.Env, cmd.Stderr = []string{}, os.Stderr // etcd would take settings from the environment
 		s.processIDs = append(s.processIDs, h.start(cmd))
 	}
-	awaitEtcdLeader(h, s.addrs)
+	s.addrs = etcdLeaderFirst(h, s)
+	if s.ca != nil {
+		s.secret, s.adminSecret = enableEtcdAuth(h, s)
+	}
 	return s
 }
 
-func dialEtcd(h *harness, addr string) *grpc.ClientConn {
-	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	h.check(err)
-	return conn
+// dialEtcd connects to one node. The user is ignored if the password is empty.
+func dialEtcd(s measuredServer, addr, user, password string) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{
+		Endpoints: []string{addr}, TLS: s.ca.clientConfig(), Username: user, Password: password,
+		DialTimeout: proc.Patience, Logger: zap.NewNop(),
+	})
 }
 
-// awaitEtcdLeader returns the address of the leader, which answers fastest.
-func awaitEtcdLeader(h *harness, addrs []string) (leader string) {
+// etcdLeaderFirst waits for a leader, and returns the addresses of the nodes with the leader's in front.
+func etcdLeaderFirst(h *harness, s measuredServer) []string {
 	isLeader := func(addr string) bool {
+		c, err := dialEtcd(s, addr, etcdAdmin, s.adminSecret)
+		h.check(err)
+		defer c.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		conn := dialEtcd(h, addr)
-		defer conn.Close()
-		status, err := etcdserverpb.NewMaintenanceClient(conn).Status(ctx, &etcdserverpb.StatusRequest{})
-		leader = addr
+		status, err := c.Status(ctx, addr)
 		return err == nil && status.Leader == status.Header.MemberId
 	}
-	proc.Eventually(h, 20*time.Second, "etcd has a leader", func() bool { return slices.ContainsFunc(addrs, isLeader) })
-	return leader
+	var leader int
+	proc.Eventually(h, proc.Patience, "etcd has a leader", func() bool {
+		leader = slices.IndexFunc(s.addrs, isLeader)
+		return leader >= 0
+	})
+	return slices.Concat(s.addrs[leader:], s.addrs[:leader])
 }
 
-// measureEtcd measures pairs of two requests: a transaction that creates a key under a live lease if there is none, and
-// the deletion of the key. All goroutines share one connection to the leader, which is where etcd is fastest.
-func measureEtcd(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []*load.Report {
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{awaitEtcdLeader(h, s.addrs)}})
+// enableEtcdAuth creates the users, and returns their passwords.
+func enableEtcdAuth(h *harness, s measuredServer) (userPassword, adminPassword string) {
+	ctx, cancel := context.WithTimeout(context.Background(), proc.Patience)
+	defer cancel()
+	c, err := dialEtcd(s, s.addrs[0], "", "")
 	h.check(err)
-	defer client.Close()
-	// One lease that needs no renewal costs etcd the least.
-	lease, err := client.Grant(ctx, int64((o.warmup + o.duration + time.Minute).Seconds()))
-	h.check(err)
-	var clients []func(context.Context) error
-	for i := range m.clients {
-		clients = append(clients, etcdPairs(client, i, lease.ID))
+	defer c.Close()
+	check := func(_ any, err error) { h.check(err) }
+	addUser := func(name string) (password string) {
+		password = rand.Text()
+		check(c.RoleAdd(ctx, name))
+		check(c.UserAdd(ctx, name, password))
+		check(c.UserGrantRole(ctx, name, name))
+		return password
 	}
-	return measureOtherService(ctx, h, o, s, clients)
+	userPassword, adminPassword = addUser(etcdUser), addUser(etcdAdmin)
+	check(c.RoleGrantPermission(ctx, etcdUser, namespacePrefix, clientv3.GetPrefixRangeEnd(namespacePrefix),
+		clientv3.PermissionType(clientv3.PermReadWrite)))
+	check(c.AuthEnable(ctx))
+	return userPassword, adminPassword
 }
 
-// etcdPairs returns the function that a goroutine repeats. It uses one key after the other.
-func etcdPairs(kv clientv3.KV, index int, lease clientv3.LeaseID) func(context.Context) error {
-	count := 0
-	return func(ctx context.Context) error {
-		count++
-		key := pairKey(index, count)
-		isAbsent := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
-		taken, err := kv.Txn(ctx).If(isAbsent).Then(clientv3.OpPut(key, "", clientv3.WithLease(lease))).Commit()
+// compactEtcd discards the history. Otherwise the mutex would scan the deleted keys of all earlier rounds.
+func compactEtcd(ctx context.Context, h *harness, s measuredServer) {
+	ctx, cancel := context.WithTimeout(ctx, proc.Patience)
+	defer cancel()
+	c, err := dialEtcd(s, s.addrs[0], etcdAdmin, s.adminSecret)
+	h.check(err)
+	defer c.Close()
+	latest, err := c.Get(ctx, namespacePrefix)
+	h.check(err)
+	_, err = c.Compact(ctx, latest.Header.Revision, clientv3.WithCompactPhysical())
+	h.check(err)
+}
+
+// etcdClient has one connection, to the leader, which is where etcd is fastest.
+type etcdClient struct {
+	*clientv3.Client
+	usesMutex bool
+	sessions  []*concurrency.Session
+}
+
+// newEtcdClient uses etcd's fair mutex where single locks collide, as lockd is fair too. Everywhere else, it uses
+// transactions, which are cheaper and can take several locks.
+func newEtcdClient(s measuredServer, w lockWorkload) (*etcdClient, error) {
+	c, err := dialEtcd(s, s.addrs[0], etcdUser, s.secret)
+	return &etcdClient{Client: c, usesMutex: w.collides() && w.locksPerPair == 1}, err
+}
+
+// newLocker grants a lease for all locks of a worker. It is revoked by Close.
+func (c *etcdClient) newLocker(ctx context.Context) (locker, error) {
+	session, err := concurrency.NewSession(c.Client, concurrency.WithContext(ctx))
+	if err != nil {
+		return nil, err
+	}
+	c.sessions = append(c.sessions, session)
+	if c.usesMutex {
+		return etcdWorker{session}.lockMutex, nil
+	}
+	return etcdWorker{session}.createKeys, nil
+}
+
+func (c *etcdClient) Close() (err error) {
+	for _, session := range c.sessions {
+		err = errors.Join(err, session.Close())
+	}
+	return errors.Join(err, c.Client.Close())
+}
+
+// etcdWorker has the two lockers of etcd. Their tokens are revisions.
+type etcdWorker struct{ session *concurrency.Session }
+
+func (w etcdWorker) lockMutex(ctx context.Context, names []string) (grant, error) {
+	mutex := concurrency.NewMutex(w.session, names[0])
+	if err := mutex.Lock(ctx); err != nil {
+		return grant{}, err
+	}
+	release := func() error { return mutex.Unlock(ctx) }
+	return grant{tokens: []uint64{uint64(mutex.Header().Revision)}, release: release}, nil
+}
+
+// createKeys retries a transaction that creates the keys if none of them exists.
+func (w etcdWorker) createKeys(ctx context.Context, names []string) (grant, error) {
+	conditions, puts := make([]clientv3.Cmp, len(names)), make([]clientv3.Op, len(names))
+	for i, name := range names {
+		conditions[i] = clientv3.Compare(clientv3.CreateRevision(name), "=", 0)
+		puts[i] = clientv3.OpPut(name, "", clientv3.WithLease(w.session.Lease()))
+	}
+	for {
+		response, err := w.session.Client().Txn(ctx).If(conditions...).Then(puts...).Commit()
 		if err != nil {
-			return err
+			return grant{}, err
 		}
-		if !taken.Succeeded {
-			return fmt.Errorf("the key %s exists", key)
+		if response.Succeeded {
+			tokens := slices.Repeat([]uint64{uint64(response.Header.Revision)}, len(names))
+			return grant{tokens: tokens, release: func() error { return w.deleteKeys(ctx, names) }}, nil
 		}
-		_, err = kv.Delete(ctx, key)
+	}
+}
+
+func (w etcdWorker) deleteKeys(ctx context.Context, names []string) error {
+	if len(names) == 1 { // cheaper than a transaction
+		_, err := w.session.Client().Delete(ctx, names[0])
 		return err
 	}
+	deletes := make([]clientv3.Op, len(names))
+	for i, name := range names {
+		deletes[i] = clientv3.OpDelete(name)
+	}
+	_, err := w.session.Client().Txn(ctx).Then(deletes...).Commit()
+	return err
 }

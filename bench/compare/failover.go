@@ -2,34 +2,38 @@ package main
 
 import (
 	"context"
+	"syscall"
 	"time"
 
 	"lockd/bench/load"
 	"lockd/internal/testing/proc"
 )
 
-// measureFailover runs pairs, and kills the node that leads the most groups after a third of the measured time. The
-// report's longest operation is the gap. The node is restarted for the next round.
+// measureFailover runs pairs, and kills or freezes the node that leads the most groups after a third of the measured
+// time. The node returns only when every worker has completed its last pair, so the longest pair is the gap.
 func measureFailover(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []*load.Report {
-	counts := leaderCounts(dataGroups(ctx, h, s))
+	counts := leaderCounts(dataGroups(h, s))
 	victim := s.cluster.Nodes[0]
 	for _, n := range s.cluster.Nodes {
 		if counts[n.Name] > counts[victim.Name] {
 			victim = n
 		}
 	}
+	disable, restore := victim.Kill, victim.Start
+	if m.workload == freezeWorkload {
+		disable, restore = func() { victim.Signal(syscall.SIGSTOP) }, victim.Resume
+	}
 	config := o.loadConfig(m, s)
-	config.ServerPIDs = nil // one of them exits
-	killed := make(chan struct{})
+	config.ServerPIDs = nil // one of them may exit
+	disabled := make(chan struct{})
 	config.OnPhase = func(name string, duration time.Duration) {
 		if name == "measuring" {
-			time.AfterFunc(duration/3, func() { victim.Kill(); close(killed) })
+			time.AfterFunc(duration/3, func() { disable(); close(disabled) })
 		}
 	}
-	reports, err := load.Run(ctx, config)
-	h.check(err)
-	<-killed
-	victim.Start()
+	report, _ := measureWorkers(ctx, h, o, m, s, config)
+	<-disabled
+	restore()
 	victim.AwaitReady(proc.Patience)
-	return reports
+	return []*load.Report{report}
 }

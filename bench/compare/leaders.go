@@ -4,23 +4,17 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"time"
 
 	"lockd/api"
-	"lockd/client"
 	"lockd/internal/testing/proc"
 )
 
 // dataGroups returns the groups that hold locks, as the first node knows them.
-func dataGroups(ctx context.Context, h *harness, s measuredServer) []api.Group {
-	ctx, cancel := context.WithTimeout(ctx, proc.Patience)
-	defer cancel()
-	c := client.New(s.addrs[0])
-	defer c.Close()
-	var cluster api.Cluster
-	h.check(c.Do(ctx, client.Request{Path: "/v1/cluster"}, &cluster))
-	return slices.DeleteFunc(cluster.Groups, func(g api.Group) bool { return g.ID == 0 })
+func dataGroups(h *harness, s measuredServer) []api.Group {
+	return slices.DeleteFunc(allGroups(h, s), func(g api.Group) bool { return g.ID == 0 })
 }
 
 // balanceLeaders spreads the leaders of the data groups evenly. The cluster does that too, but only after a quiet
@@ -28,7 +22,7 @@ func dataGroups(ctx context.Context, h *harness, s measuredServer) []api.Group {
 func balanceLeaders(ctx context.Context, h *harness, s measuredServer) {
 	var failure proc.Response
 	for deadline := time.Now().Add(proc.Patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		groups := dataGroups(ctx, h, s)
+		groups := dataGroups(h, s)
 		if isBalanced(groups, len(s.addrs)) {
 			return
 		}
@@ -38,12 +32,13 @@ func balanceLeaders(ctx context.Context, h *harness, s measuredServer) {
 			}
 			path := fmt.Sprintf("/v1/cluster/groups/%d/leader", groups[i].ID)
 			// A node that has just started refuses, so the next pass retries.
-			if r := proc.PostJSON("http://"+s.addrs[0], path, map[string]string{"node": leader}); r.StatusCode != 200 {
+			r := s.send(ctx, 0, http.MethodPost, path, map[string]string{"node": leader})
+			if r.StatusCode != http.StatusOK {
 				failure = r
 			}
 		}
 	}
-	h.Fatalf("%s: the leaders stay uneven: %+v; last failed transfer: %+v", s.name, dataGroups(ctx, h, s), failure)
+	h.Fatalf("%s: the leaders stay uneven: %+v; last failed transfer: %+v", s.name, dataGroups(h, s), failure)
 }
 
 func leaderCounts(groups []api.Group) map[string]int {

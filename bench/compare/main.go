@@ -1,8 +1,7 @@
-// Command compare measures a cluster of lockd through the Go client, beside etcd, Redis and an older lockd on the same
-// machine. It prints the table of docs/performance.md, between the same markers as on that page. That page also
-// describes the method.
+// Command compare measures a cluster of lockd through its clients, beside etcd and Redis on the same machine. It prints
+// the table of docs/performance.md, between the same markers as on that page. That page also describes the method.
 //
-//	go run -C bench/compare . --etcd PATH --baseline PATH
+//	go run -C bench/compare . --etcd PATH
 //
 // The command builds lockd and starts the servers with data in a temporary directory. It measures them in turn, in
 // several rounds, and prints the medians. The servers that are not measured are idle. Below the page's part, it checks
@@ -30,11 +29,14 @@ type options struct {
 	nodes, rounds, namespaces        int
 	duration, warmup, memoryDuration time.Duration
 	onlyMeasurements                 string
-	minimalClient                    bool
+	minimalClient, isOpen            bool
 	workDir, profileDir              string
 	lockd, baseline, etcd, redis     string // paths of binaries
+	python                           string
+	memoryLocks                      int
 	scale                            scaleOptions
 
+	ca    *certificateAuthority
 	round int // the current one, from 0
 }
 
@@ -54,20 +56,23 @@ func main() {
 func parseFlags() (o options) {
 	flag.IntVar(&o.nodes, "nodes", 3, "`number` of nodes of each cluster")
 	flag.IntVar(&o.rounds, "rounds", 3, "`number` of rounds; medians are printed")
-	flag.IntVar(&o.namespaces, "namespaces", 64, "`number` of namespaces; 0: one for each goroutine")
+	flag.IntVar(&o.namespaces, "namespaces", 64, "`number` of namespaces for own locks; 0: one for each goroutine")
 	flag.DurationVar(&o.duration, "duration", 2*time.Second, "`time` measured each time")
-	flag.DurationVar(&o.warmup, "warmup", 500*time.Millisecond, "`time` of warm-up before each measurement")
+	flag.DurationVar(&o.warmup, "warmup", time.Second, "`time` of warm-up before each measurement")
 	flag.StringVar(&o.onlyMeasurements, "only", "",
-		"`list` of measurements, such as pair/256,contend,memory,scale; default: all but memory and scale")
+		"`list` of measurements, such as pair/256,hot,memory,scale; default: all but memory and scale")
 	flag.BoolVar(&o.minimalClient, "minimal-client", false,
 		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
+	flag.BoolVar(&o.isOpen, "open", false, "measure all servers without TLS, tokens and passwords")
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
 	flag.StringVar(&o.profileDir, "profiles", "", "`directory` for CPU profiles of lockd's nodes and client")
 	flag.StringVar(&o.lockd, "lockd", "", "`path` of the binary of the measured nodes; default: built from this tree")
 	flag.StringVar(&o.baseline, "baseline", "", "`path` of an older lockd, whose nodes are measured with this client")
 	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
 	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
+	flag.StringVar(&o.python, "python", installed("python3"), "`path` of Python; empty: its client is not measured")
 	flag.DurationVar(&o.memoryDuration, "memory-duration", 10*time.Minute, "`time` of the measurement memory")
+	flag.IntVar(&o.memoryLocks, "memory-locks", 200_000, "`number` of held locks of the measurement memory")
 	flag.Float64Var(&o.scale.share, "scale-share", 0.1, "`share` of a core for each node of the measurement scale")
 	flag.DurationVar(&o.scale.period, "scale-period", 20*time.Millisecond, "`time` in which a node gets its share")
 	flag.IntVar(&o.scale.groups, "scale-groups", 9, "`number` of data groups of both clusters of scale")
@@ -90,6 +95,10 @@ func (o options) validate() error {
 	switch {
 	case o.rounds < 1 || o.nodes < 1 || o.scale.groups < 1 || o.scale.goroutines < 1:
 		return errors.New("--rounds, --nodes, --scale-groups and --scale-goroutines must be at least 1")
+	case o.duration <= 0 || o.warmup < 0 || o.namespaces < 0:
+		return errors.New("--duration must be above 0, and --warmup and --namespaces at least 0")
+	case o.memoryLocks < 1:
+		return errors.New("--memory-locks must be at least 1")
 	case o.memoryDuration < time.Second:
 		return errors.New("--memory-duration must be at least 1s")
 	case o.scale.quota() < time.Millisecond:
@@ -110,6 +119,9 @@ func compareServers(ctx context.Context, h *harness, o options) {
 	h.workDir, err = filepath.Abs(h.workDir) // for Docker's volumes
 	h.check(err)
 	h.Cleanup(func() { h.check(proc.RemoveBinary()) })
+	if !o.isOpen {
+		o.ca = newCertificateAuthority(h)
+	}
 	if o.profileDir != "" {
 		h.check(os.MkdirAll(o.profileDir, 0o755))
 		o.lockd = buildWithProfiler(h)

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -23,9 +24,10 @@ const (
 	redisName    = "Redis"
 )
 
-// The workloads besides load.Workloads. All but idle run pairs.
+// The workloads besides lockWorkloads and load.Workloads. All but idle run pairs.
 const (
 	failoverWorkload = "failover" // while a leader is killed
+	freezeWorkload   = "freeze"   // while a leader is stopped with SIGSTOP
 	memoryWorkload   = "memory"   // for a long time
 	scaleWorkload    = "scale"    // on 3 and on 9 capped nodes
 	sizesWorkload    = "sizes"    // in each of clusterSizes
@@ -45,7 +47,8 @@ const (
 )
 
 var stageOfWorkload = map[string]stage{
-	failoverWorkload: failoverStage, sizesWorkload: sizesStage, idleWorkload: sizesStage,
+	failoverWorkload: failoverStage, freezeWorkload: failoverStage,
+	sizesWorkload: sizesStage, idleWorkload: sizesStage,
 	scaleWorkload: scaleStage, memoryWorkload: memoryStage,
 }
 
@@ -69,23 +72,29 @@ func defaultMeasurements(minimalClient bool) []measurement {
 		return []measurement{
 			of("pair", 256), of("pair-oneshot", 256), of("keepalive", 256), of("contend", 16),
 			of("pair", 1), of("multilock", 1), of("multilock-same", 1), of("foreign", 1),
-			of("pair", 64), of("multilock", 64), of("multilock-contend", 64), of(idleWorkload, 0), of(sizesWorkload, 64),
+			of("pair", 64), of("multilock", 64), of("multilock-contend", 64),
+			of(idleWorkload, 0), of(sizesWorkload, 64),
 		}
 	}
 	return []measurement{
-		of("pair", 1), of("pair", 2), of("pair", 4), of("pair", 256), of("pair", 1024),
-		of("contend", 16), of("keepalive", 256), of(failoverWorkload, 16),
+		of("pair", 1), of("pair", 256), of("pair-separate", 256), of("python", 8),
+		of("hot", 256), of("hot-separate", 256), of("contend-separate", 16),
+		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64),
+		of("keepalive", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
 	}
 }
 
 func newMeasurement(workload string, clients int, minimalClient bool) measurement {
 	m := measurement{workload, clients, []string{lockdName, baselineName}}
-	switch workload {
-	case "pair":
-		// A few goroutines only show whether batches slow them down, so the time for the other services is saved.
-		if clients == 1 || clients > 4 {
-			m.servers = append(m.servers, etcdName, redisName)
+	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
+	if w, found := findLockWorkload(workload); found && (!minimalClient || workload == "pair") {
+		m.servers = append(m.servers, etcdName)
+		// Python is compared with one Go client only.
+		if !w.isHandOff && !w.isPython {
+			m.servers = append(m.servers, redisName)
 		}
+	}
+	switch workload {
 	case memoryWorkload:
 		m.servers = []string{lockdName}
 	case scaleWorkload:
@@ -104,38 +113,60 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	return m
 }
 
-// selectMeasurements parses --only. A workload without a number of clients selects its usual measurements.
+// selectMeasurements parses --only. A workload without a number of workers selects its usual measurements, with a
+// shared client and with separate ones.
 func selectMeasurements(o options) (chosen []measurement, err error) {
 	usual := defaultMeasurements(o.minimalClient)
 	if o.onlyMeasurements == "" {
-		return usual, nil
+		return slices.DeleteFunc(usual, func(m measurement) bool { return o.lacksPython(m.workload) }), nil
 	}
 	usual = append(usual, newMeasurement(memoryWorkload, 256, o.minimalClient),
 		newMeasurement(scaleWorkload, o.scale.goroutines, o.minimalClient))
 	for item := range strings.SplitSeq(o.onlyMeasurements, ",") {
 		workload, count, hasCount := strings.Cut(item, "/")
-		if _, isOwn := stageOfWorkload[workload]; !isOwn && !slices.Contains(load.Workloads(), workload) {
-			return nil, fmt.Errorf("--only: %q is no workload", workload)
+		if err := o.checkWorkload(workload); err != nil {
+			return nil, fmt.Errorf("--only: %w", err)
 		}
-		ofWorkload := slices.DeleteFunc(slices.Clone(usual), func(m measurement) bool { return m.workload != workload })
+		ofWorkload := slices.DeleteFunc(slices.Clone(usual), func(m measurement) bool {
+			return m.workload != workload && m.workload != workload+separateSuffix
+		})
 		if !hasCount && len(ofWorkload) > 0 {
 			chosen = append(chosen, ofWorkload...)
 			continue
 		}
 		clients, err := strconv.Atoi(count)
-		if err != nil {
+		if err != nil || (clients < 1 && workload != idleWorkload) {
 			return nil, fmt.Errorf("--only: %q is not of the form %s/64", item, workload)
-		}
-		if workload == failoverWorkload && clients < 2 {
-			return nil, fmt.Errorf("--only: %q needs several goroutines, because a single one stays at its node", item)
 		}
 		chosen = append(chosen, newMeasurement(workload, clients, o.minimalClient))
 	}
 	return chosen, nil
 }
 
+func (o options) lacksPython(workload string) bool {
+	w, _ := findLockWorkload(workload)
+	return w.isPython && o.python == ""
+}
+
+func (o options) checkWorkload(workload string) error {
+	_, hasStage := stageOfWorkload[workload]
+	_, isLockWorkload := findLockWorkload(workload)
+	switch {
+	case hasStage || slices.Contains(load.Workloads(), workload):
+		return nil
+	case !isLockWorkload:
+		return fmt.Errorf("%q is no workload", workload)
+	case o.minimalClient:
+		return fmt.Errorf("%q cannot run with --minimal-client", workload)
+	case o.lacksPython(workload):
+		return fmt.Errorf("%q needs --python", workload)
+	}
+	return nil
+}
+
 type measurementResult struct {
 	reports map[string][][]*load.Report // by server, then by target nodes, then by round
+	entries map[string][]float64        // log entries per pair, by server and then by round
 	memory  *memoryTrace                // only for memoryWorkload
 }
 
@@ -143,7 +174,7 @@ func (r *measurementResult) measureRound(
 	ctx context.Context, h *harness, o options, m measurement, servers []measuredServer,
 ) {
 	if r.reports == nil {
-		r.reports = map[string][][]*load.Report{}
+		r.reports, r.entries = map[string][][]*load.Report{}, map[string][]float64{}
 	}
 	for _, s := range servers {
 		if !slices.Contains(m.servers, s.name) {
@@ -157,9 +188,25 @@ func (r *measurementResult) measureRound(
 			h.Fatalf("%s: %d reports, %d in the previous round", s.name, len(reports), before)
 		}
 		for i, report := range reports {
+			if err := checkReport(m, report); err != nil {
+				h.Fatalf("%v, %s: %v", m, s.name, err)
+			}
 			r.reports[s.name][i] = append(r.reports[s.name][i], report)
 		}
 	}
+}
+
+// checkReport returns an error if the figures of a round must not be used.
+func checkReport(m measurement, r *load.Report) error {
+	switch {
+	case r.LostExclusions > 0:
+		return fmt.Errorf("%d grants were not exclusive", r.LostExclusions)
+	case len(r.ErrorCounts) > 0:
+		return fmt.Errorf("operations failed: %v", r.ErrorCounts)
+	case r.Operations[0].Count == 0 && m.workload != idleWorkload:
+		return errors.New("no operation completed; raise --duration")
+	}
+	return nil
 }
 
 func (r *measurementResult) measureServer(
@@ -168,18 +215,27 @@ func (r *measurementResult) measureServer(
 	if s.cluster != nil && m.stage() != sizesStage { // a transfer would disturb the waiters
 		balanceLeaders(ctx, h, s)
 	}
+	if s.name == etcdName {
+		s.addrs = etcdLeaderFirst(h, s)
+		defer compactEtcd(ctx, h, s)
+	}
+	_, isLockWorkload := findLockWorkload(m.workload)
 	switch {
 	case m.workload == idleWorkload:
-		return measureOtherService(ctx, h, o, s, nil)
-	case m.workload == failoverWorkload:
+		report, err := load.MeasurePairs(ctx, o.loadConfig(m, s), nil)
+		h.check(err)
+		return []*load.Report{report}
+	case m.stage() == failoverStage:
 		return measureFailover(ctx, h, o, m, s)
 	case m.workload == memoryWorkload:
 		reports, r.memory = measureMemory(ctx, h, o, m, s)
 		return reports
-	case s.name == etcdName:
-		return measureEtcd(ctx, h, o, m, s)
-	case s.name == redisName:
-		return measureRedis(ctx, h, o, m, s)
+	case s.name == etcdName, s.name == redisName, isLockWorkload && !o.minimalClient:
+		report, entries := measureWorkers(ctx, h, o, m, s, o.loadConfig(m, s))
+		if entries > 0 {
+			r.entries[s.name] = append(r.entries[s.name], entries)
+		}
+		return []*load.Report{report}
 	}
 	return runLockdBench(ctx, h, o, m, s)
 }
@@ -218,28 +274,10 @@ func runLockdBench(ctx context.Context, h *harness, o options, m measurement, s 
 		cmd.Args = append(cmd.Args, "--cpu-profile", prefix+"-client.pprof")
 		defer profileNodes(h, s, prefix)()
 	}
-	cmd.Stderr = os.Stderr
+	cmd.Env, cmd.Stderr = s.clientEnvironment(), os.Stderr
 	output, err := cmd.Output()
 	h.check(err)
 	var reports []*load.Report
 	h.check(json.Unmarshal(output, &reports))
 	return reports
-}
-
-// measureOtherService measures goroutines of this process, each of which repeats its own pair.
-func measureOtherService(
-	ctx context.Context, h *harness, o options, s measuredServer, clients []func(context.Context) error,
-) []*load.Report {
-	config := load.Config{Addrs: s.addrs, Warmup: o.warmup, Duration: o.duration, ServerPIDs: s.processIDs}
-	report, err := load.MeasurePairs(ctx, config, clients)
-	h.check(err)
-	return []*load.Report{report}
-}
-
-// keysPerClient is the number of keys that a goroutine uses in turn, as lockd bench does with its locks.
-const keysPerClient = 1000
-
-// pairKey returns the key of a goroutine's nth pair in another service.
-func pairKey(client, n int) string {
-	return "bench-" + strconv.Itoa(client) + "/n" + strconv.Itoa(n%keysPerClient)
 }

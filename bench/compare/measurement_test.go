@@ -11,18 +11,18 @@ import (
 
 func report(perSecond, p99 float64) *load.Report {
 	return &load.Report{
-		TargetNodes: "all", Seconds: 1, ClientCPUSeconds: 0.02, ErrorCounts: map[string]int{"unavailable": 1},
+		TargetNodes: "all", Seconds: 1, ClientCPUSeconds: 0.02,
 		Operations: []load.OperationStats{
 			{Name: "pair", Count: 500, PerSecond: perSecond, P50: 1, P99: p99},
 			{Name: "acquire", Count: 500}, {Name: "release", Count: 500},
 		},
-		Servers: []load.ServerReport{{CPUSeconds: .01, ContextSwitches: 500}, {CPUSeconds: .02, ContextSwitches: 1000}},
+		Servers: []load.ServerReport{{CPUSeconds: .01}, {CPUSeconds: .02}},
 	}
 }
 
 func TestMedians(t *testing.T) {
 	f := computeMedians([]*load.Report{report(100, 9), report(300, 1), report(200, 5)})
-	want := medianFigures{perSecond: 200, p50: 1, p99: 5, clientCPU: 40, serverCPU: 60, serverSwitches: 3, errorCount: 3}
+	want := medianFigures{perSecond: 200, p50: 1, p99: 5, clientCPU: 40, serverCPU: 60}
 	if f != want {
 		t.Errorf("got  %+v\nwant %+v", f, want)
 	}
@@ -31,17 +31,20 @@ func TestMedians(t *testing.T) {
 func TestResultsAreMarkdown(t *testing.T) {
 	var out bytes.Buffer
 	todo := []measurement{newMeasurement("pair", 1, true)}
-	err := writeResults(&out, todo, []measurementResult{{reports: map[string][][]*load.Report{
-		noopName:  {{report(1000, 2)}},
-		lockdName: {{report(450, 7)}, {report(400, 8)}},
-	}}})
+	err := writeResults(&out, todo, []measurementResult{{
+		reports: map[string][][]*load.Report{
+			lockdName: {{report(450, 7)}, {report(400, 8)}},
+			etcdName:  {{report(100, 2), report(900, 2), report(200, 2)}},
+			redisName: {{report(1600, 2)}},
+		},
+		entries: map[string][]float64{lockdName: {2.5, 9, 2}},
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"| `pair/1` | no-op | 1000 | 1.00 | 2.00 | 0 | 60 | 3.0 | 40 |",
-		"| `pair/1` | lockd (all) | 400 | 1.00 | 8.00 | 0 | 60 | 3.0 | 40 |",
-		"`pair/1`, lockd (all): 1 errors, 0 lost exclusions",
+		"| `pair/1` | lockd (all) | 400 | 2.00 | 0.25 | 1.00 | 8.00 | 0 | 60 | 40 | 2.50 |",
+		"| `pair/1` | etcd | 200 | | | 1.00 | 2.00 | 0 | 60 | 40 | |",
 	} {
 		if !strings.Contains(out.String(), line+"\n") {
 			t.Errorf("no %q in\n%s", line, out.String())
@@ -49,19 +52,37 @@ func TestResultsAreMarkdown(t *testing.T) {
 	}
 }
 
+func TestFaultyRoundsAreRejected(t *testing.T) {
+	m := newMeasurement("pair", 1, false)
+	if err := checkReport(m, report(1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	for name, spoil := range map[string]func(*load.Report){
+		"an error":      func(r *load.Report) { r.ErrorCounts = map[string]int{"unavailable": 1} },
+		"two holders":   func(r *load.Report) { r.LostExclusions = 1 },
+		"no operations": func(r *load.Report) { r.Operations[0].Count = 0 },
+	} {
+		r := report(1, 1)
+		spoil(r)
+		if checkReport(m, r) == nil {
+			t.Errorf("a round with %s is accepted", name)
+		}
+	}
+}
+
 func TestSelection(t *testing.T) {
 	for list, want := range map[string]string{
-		"":                     "[pair/1 pair/2 pair/4 pair/256 pair/1024 contend/16 keepalive/256 failover/16]",
-		"pair/3,contend":       "[pair/3 contend/16]",
-		"pair":                 "[pair/1 pair/2 pair/4 pair/256 pair/1024]",
-		"memory,scale,sizes/8": "[memory/256 scale/99 sizes/8]",
+		"pair/3,contend":                 "[pair/3 contend-separate/16]",
+		"pair":                           "[pair/1 pair/256 pair-separate/256]",
+		"hot-separate,transfer/2,freeze": "[hot-separate/256 transfer/2 freeze/16]",
+		"memory,scale,sizes/8":           "[memory/256 scale/99 sizes/8]",
 	} {
 		selected, err := selectMeasurements(options{onlyMeasurements: list, scale: scaleOptions{goroutines: 99}})
 		if got := fmt.Sprint(selected); err != nil || got != want {
 			t.Errorf("%q selects %s, %v; want %s", list, got, err, want)
 		}
 	}
-	for _, list := range []string{"multilock", "nothing/1", "pair/x", "failover/1"} {
+	for _, list := range []string{"multilock", "nothing/1", "pair/x", "pair/0", "failover-separate/2", "python"} {
 		if _, err := selectMeasurements(options{onlyMeasurements: list}); err == nil {
 			t.Errorf("%q is accepted", list)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -9,8 +10,10 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
 
 	"lockd/bench/load"
+	"lockd/client"
 )
 
 // memorySamples is the number of times that the memory of the nodes is read during a run.
@@ -21,13 +24,17 @@ type memoryTrace struct {
 	interval time.Duration
 	resident [][]float64 // by sample, and then by node
 	peaks    []float64   // by node; the kernel's high-water mark, which also covers the time between samples
+
+	heldLocks    int
+	bytesPerLock []float64 // by node; measured on a cluster of its own
 }
 
-// measureMemory runs pairs at the full rate for --memory-duration.
+// measureMemory measures held locks, and then runs pairs at the full rate for --memory-duration.
 func measureMemory(ctx context.Context, h *harness, o options, m measurement, s measuredServer) (
 	[]*load.Report, *memoryTrace,
 ) {
 	trace := &memoryTrace{interval: o.memoryDuration / memorySamples}
+	trace.heldLocks, trace.bytesPerLock = o.memoryLocks, measureHeldLocks(ctx, h, o, m)
 	sampling, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
@@ -47,21 +54,60 @@ func (t *memoryTrace) record(ctx context.Context, processIDs []int) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		var resident, peaks []float64
-		for _, id := range processIDs {
-			process, err := procfs.NewProc(id)
-			if err != nil {
-				return err
-			}
-			status, err := process.NewStatus()
-			if err != nil {
-				return err
-			}
-			resident, peaks = append(resident, float64(status.VmRSS)/1e6), append(peaks, float64(status.VmHWM)/1e6)
+		resident, peaks, err := readMemory(processIDs)
+		if err != nil {
+			return err
 		}
 		t.resident, t.peaks = append(t.resident, resident), peaks
 	}
 	return nil
+}
+
+// readMemory returns the resident memory of each process and its peak, in MB.
+func readMemory(processIDs []int) (resident, peaks []float64, err error) {
+	for _, id := range processIDs {
+		process, err := procfs.NewProc(id)
+		if err != nil {
+			return nil, nil, err
+		}
+		status, err := process.NewStatus()
+		if err != nil {
+			return nil, nil, err
+		}
+		resident, peaks = append(resident, float64(status.VmRSS)/1e6), append(peaks, float64(status.VmHWM)/1e6)
+	}
+	return resident, peaks, nil
+}
+
+// measureHeldLocks takes --memory-locks through the Go client, and returns how many bytes each adds to the resident
+// memory of each node. It starts another cluster, because a used one would fill the memory that it has freed.
+func measureHeldLocks(ctx context.Context, h *harness, o options, m measurement) (bytesPerLock []float64) {
+	defer h.cleanUp(len(h.cleanups))
+	s := startCluster(h, o, lockdName, o.lockd)
+	before, _, err := readMemory(s.processIDs)
+	h.check(err)
+	c := s.newGoClient(s.secret)
+	c.TTL = time.Hour // so that no renewals are measured
+	var workers errgroup.Group
+	for worker := range m.clients {
+		workers.Go(func() error {
+			for n := worker; n < o.memoryLocks; n += m.clients {
+				name := fmt.Sprint(namespaceName(worker%cmp.Or(o.namespaces, m.clients)), "/held", n)
+				if _, err := c.Lock(ctx, client.Exclusive(name)); err != nil {
+					return fmt.Errorf("hold %s: %w", name, err)
+				}
+			}
+			return nil
+		})
+	}
+	h.check(workers.Wait())
+	after, _, err := readMemory(s.processIDs)
+	h.check(err)
+	h.check(c.Close())
+	for node := range after {
+		bytesPerLock = append(bytesPerLock, 1e6*(after[node]-before[node])/float64(o.memoryLocks))
+	}
+	return bytesPerLock
 }
 
 // growth compares a node's mean in the last quarter of the run with that in the third quarter, and returns the greatest
@@ -88,6 +134,8 @@ func (t *memoryTrace) write(out io.Writer) error {
 		fmt.Fprintf(&b, "| %v | %s |\n", time.Duration(i+1)*t.interval, joinRounded(resident))
 	}
 	fmt.Fprintf(&b, "| peak | %s |\n\n", joinRounded(t.peaks))
+	fmt.Fprintf(&b, "Resident bytes for each of %d held locks, by node: %s\n\n",
+		t.heldLocks, joinRounded(t.bytesPerLock))
 	_, err := io.WriteString(out, b.String())
 	return err
 }

@@ -16,13 +16,11 @@ type measuredValue struct {
 	valueOf     func(*load.Report) float64
 }
 
-// performanceGoal limits the ratio of two measured values. The ratio is computed for each
-// round: both values are then measured within one or two minutes, and other load on the
-// machine affects both.
+// performanceGoal limits the ratio of two measured values.
 type performanceGoal struct {
 	name                   string
 	numerator, denominator measuredValue
-	combineRounds          func(ratios []float64) float64 // computes the result from the ratios of all rounds
+	combineRounds          func(numerators, denominators []float64) float64
 	limit                  limit
 }
 
@@ -40,55 +38,56 @@ func (l limit) withStretch(stretch float64) limit {
 	return l
 }
 
-// stretchOnly is a minimum that is desired, but not required.
-func stretchOnly(stretch float64) limit { return atLeast(0).withStretch(stretch) }
-
 // performanceGoals apply to measurements through the Go client.
 var performanceGoals = []performanceGoal{
-	rateGoal("pairs a second with 256 goroutines", "pair/256", etcdName, atLeast(4).withStretch(5)),
-	rateGoal("pairs a second with 256 goroutines", "pair/256", redisName, stretchOnly(1)),
-	{"pairs a second with 1,024 goroutines, relative to the baseline with 256",
-		operationRate("pair/1024", lockdName), operationRate("pair/256", baselineName),
-		medianOf, atLeast(7).withStretch(9)},
-	rateGoal("pairs a second with 1 goroutine", "pair/1", etcdName, stretchOnly(2)),
-	rateGoal("pairs a second with 1 goroutine", "pair/1", baselineName, atLeast(1)),
-	rateGoal("pairs a second with 2 goroutines", "pair/2", baselineName, atLeast(1)),
-	rateGoal("pairs a second with 4 goroutines", "pair/4", baselineName, atLeast(1)),
-	rateGoal("hand-offs a second among 16 goroutines", "contend/16", baselineName, atLeast(1)),
-	rateGoal("renewals a second", "keepalive/256", baselineName, atLeast(1)),
+	rateGoal("own locks, one shared client", "pair/256", etcdName, atLeast(4).withStretch(6)),
+	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(1.05).withStretch(1.7)),
+	rateGoal("own locks, 8 Python processes", "python/8", etcdName, atLeast(.45)),
+	rateGoal("hot locks, one shared client", "hot/256", etcdName, atLeast(2.5).withStretch(4)),
+	rateGoal("hot locks, 256 separate clients", "hot-separate/256", etcdName, atLeast(1.2)),
+	rateGoal("hand-offs among 16 clients", "contend-separate/16", etcdName, atLeast(3.5).withStretch(6)),
+	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.55).withStretch(.8)),
+	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(.8).withStretch(1.2)),
+	rateGoal("own locks, one goroutine", "pair/1", baselineName, atLeast(1)),
+	rateGoal("own locks, one shared client", "pair/256", baselineName, atLeast(1)),
+	rateGoal("own locks, 256 separate clients", "pair-separate/256", baselineName, atLeast(1)),
+	rateGoal("hand-offs among 16 clients", "contend-separate/16", baselineName, atLeast(1)),
+	rateGoal("renewals", "keepalive/256", baselineName, atLeast(1)),
 	{"gap at the kill of a leader, relative to baseline",
-		longestOperation("failover/16", lockdName), longestOperation("failover/16", baselineName), medianOf, atMost(1)},
+		longestOperation("failover/16", lockdName), longestOperation("failover/16", baselineName),
+		ratioOfMedians, atMost(1)},
 	{"pairs a second of 9 capped nodes, relative to 3",
 		operationRate(scaleWorkload, nineNodes), operationRate(scaleWorkload, threeNodes),
-		medianOf, atLeast(2.4).withStretch(2.8)},
+		ratioOfMedians, atLeast(2.4).withStretch(2.8)},
 }
 
-// The limits of a memoryTrace: its peak in MB, and its growth.
+// The limits of a memoryTrace: its peak in MB, its growth, and the KB for each held lock.
 var (
-	memoryPeakLimit   = atMost(500).withStretch(250)
+	memoryPeakLimit   = atMost(150).withStretch(100)
 	memoryGrowthLimit = atMost(1.05)
+	heldLockLimit     = atMost(1.4).withStretch(.7)
 )
 
 // serverGoals apply with --minimal-client. They compare the costs of requests, which batches would hide.
 var serverGoals = []performanceGoal{
 	{"p50 of a multi-lock's acquire over two groups, relative to one lock",
-		medianLatency("multilock/1"), medianLatency("pair/1"), medianOf, atMost(3.5)},
+		medianLatency("multilock/1"), medianLatency("pair/1"), ratioOfMedians, atMost(3.5)},
 	{"p50 of a multi-lock's acquire in one group, relative to one lock",
-		medianLatency("multilock-same/1"), medianLatency("pair/1"), medianOf, atMost(1.3)},
+		medianLatency("multilock-same/1"), medianLatency("pair/1"), ratioOfMedians, atMost(1.3)},
 	{"p50 of an acquire outside the lease's group, relative to one lock",
-		medianLatency("foreign/1"), medianLatency("pair/1"), medianOf, atMost(1.8)},
+		medianLatency("foreign/1"), medianLatency("pair/1"), ratioOfMedians, atMost(1.8)},
 	{"multi-locks over two groups a second, relative to single locks",
-		operationRate("multilock/64", lockdName), operationRate("pair/64", lockdName), medianOf, atLeast(.35)},
+		operationRate("multilock/64", lockdName), operationRate("pair/64", lockdName), ratioOfMedians, atLeast(.35)},
 	{"longest wait for a contended pair, relative to the mean",
-		longestWait("multilock-contend/64"), meanWait("multilock-contend/64"), slices.Max[[]float64], atMost(20)},
+		longestWait("multilock-contend/64"), meanWait("multilock-contend/64"), greatestRatio, atMost(20)},
 	{"pairs a second with 1,000,000 locks held, relative to 1,000",
-		operationRate("sizes/64", locksSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+		operationRate("sizes/64", locksSize), operationRate("sizes/64", smallSize), ratioOfMedians, atLeast(.9)},
 	{"pairs a second with 64 groups, relative to 4",
-		operationRate("sizes/64", groupsSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+		operationRate("sizes/64", groupsSize), operationRate("sizes/64", smallSize), ratioOfMedians, atLeast(.9)},
 	{"pairs a second with 100,000 waiters in each group, relative to none",
-		operationRate("sizes/64", waitersSize), operationRate("sizes/64", smallSize), medianOf, atLeast(.9)},
+		operationRate("sizes/64", waitersSize), operationRate("sizes/64", smallSize), ratioOfMedians, atLeast(.9)},
 	{"percent of a core that a node with 64 idle groups uses",
-		nodeCPUTime("idle/0", groupsSize), measuredTime("idle/0", groupsSize), medianOf, atMost(3)},
+		nodeCPUTime("idle/0", groupsSize), measuredTime("idle/0", groupsSize), ratioOfMedians, atMost(3)},
 }
 
 func goalsFor(minimalClient bool) []performanceGoal {
@@ -102,7 +101,7 @@ func goalsFor(minimalClient bool) []performanceGoal {
 func rateGoal(name, measurement, other string, l limit) performanceGoal {
 	return performanceGoal{
 		name + ", relative to " + other,
-		operationRate(measurement, lockdName), operationRate(measurement, other), medianOf, l,
+		operationRate(measurement, lockdName), operationRate(measurement, other), ratioOfMedians, l,
 	}
 }
 
@@ -148,26 +147,35 @@ func measuredTime(measurement, server string) measuredValue {
 	return measuredValue{measurement, server, func(r *load.Report) float64 { return r.Seconds }}
 }
 
-func medianOf(values []float64) float64 {
-	slices.Sort(values)
-	return values[len(values)/2]
+func medianOf(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+
+func ratioOfMedians(numerators, denominators []float64) float64 {
+	return medianOf(numerators) / medianOf(denominators)
+}
+
+// greatestRatio returns the ratio of the worst round.
+func greatestRatio(numerators, denominators []float64) (greatest float64) {
+	for i := range numerators {
+		greatest = max(greatest, numerators[i]/denominators[i])
+	}
+	return greatest
 }
 
 // combinedRatio returns the ratio over all rounds. It is 0 if a value is 0 in one of
 // the rounds, because then no operation succeeded.
 func (g performanceGoal) combinedRatio(of, to []*load.Report) float64 {
-	var ratios []float64
+	var numerators, denominators []float64
 	for i := range min(len(of), len(to)) {
 		above, below := g.numerator.valueOf(of[i]), g.denominator.valueOf(to[i])
 		if above == 0 || below == 0 {
 			return 0
 		}
-		ratios = append(ratios, above/below)
+		numerators, denominators = append(numerators, above), append(denominators, below)
 	}
-	if len(ratios) == 0 {
+	if len(numerators) == 0 {
 		return 0
 	}
-	return g.combineRounds(ratios)
+	return g.combineRounds(numerators, denominators)
 }
 
 // row returns a row of the table of goals. A result of 0 means that no operation succeeded, and misses every limit.
@@ -211,6 +219,8 @@ func writeGoals(out io.Writer, goals []performanceGoal, todo []measurement, resu
 		if r.memory != nil {
 			rows.WriteString(memoryPeakLimit.row("peak MB of a node at the full rate", r.memory.peak()))
 			rows.WriteString(memoryGrowthLimit.row("its last quarter, relative to the third", r.memory.growth()))
+			kilobytes := slices.Max(r.memory.bytesPerLock) / 1e3
+			rows.WriteString(heldLockLimit.row("resident KB for each held lock", kilobytes))
 		}
 	}
 	if rows.Len() == 0 {

@@ -49,10 +49,10 @@ func TestGoals(t *testing.T) {
 		measured map[string][]*load.Report
 		want     string
 	}{
-		"the median of the rounds' ratios": {map[string][]*load.Report{
+		"the ratio of the medians": {map[string][]*load.Report{
 			"pair/1":      {acquires(1, 1), acquires(1, 2), acquires(1, 4)},
 			"multilock/1": {acquires(1, 3), acquires(1, 4), acquires(1, 40)},
-		}, "over two groups, relative to one lock | 3.00 | at most 3.50 | met"},
+		}, "over two groups, relative to one lock | 2.00 | at most 3.50 | met"},
 		"too slow": {map[string][]*load.Report{
 			"pair/1": {acquires(1, 1)}, "foreign/1": {acquires(1, 3.5)},
 		}, "| 3.50 | at most 1.80 | missed"},
@@ -102,16 +102,17 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 		}
 		return resultOf(reports)
 	}
-	todo, err := selectMeasurements(options{onlyMeasurements: "pair/256,pair/1024,scale/77,memory"})
+	todo, err := selectMeasurements(options{onlyMeasurements: "pair/256,multi/1,scale/77,memory"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	results := []measurementResult{
 		rates(map[string]float64{lockdName: 900, etcdName: 200, redisName: 600, baselineName: 100}),
-		rates(map[string]float64{lockdName: 650, baselineName: 10}),
+		rates(map[string]float64{lockdName: 100, etcdName: 200}),
 		rates(map[string]float64{threeNodes: 100, nineNodes: 290}),
 		{memory: &memoryTrace{
-			resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{300, 160},
+			resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{120, 110},
+			bytesPerLock: []float64{600, 900},
 		}},
 	}
 	var out strings.Builder
@@ -119,11 +120,12 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"relative to etcd | 4.50 | at least 4.00 | met | at least 5.00 | missed |",
-		"relative to Redis | 1.50 | | | at least 1.00 | met |",
-		"baseline with 256 | 6.50 | at least 7.00 | missed |",
+		"shared client, relative to etcd | 4.50 | at least 4.00 | met | at least 6.00 | missed |",
+		"shared client, relative to baseline | 9.00 | at least 1.00 | met | | |",
+		"one client, relative to etcd | 0.50 | at least 0.55 | missed |",
+		"held lock | 0.90 | at most 1.40 | met | at most 0.70 | missed |",
 		"relative to 3 | 2.90 | at least 2.40 | met | at least 2.80 | met |",
-		"full rate | 300.00 | at most 500.00 | met | at most 250.00 | missed |",
+		"full rate | 120.00 | at most 150.00 | met | at most 100.00 | missed |",
 		"relative to the third | 1.50 | at most 1.05 | missed |",
 	} {
 		if !strings.Contains(out.String(), want) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/pprof"
 	"strings"
 	"syscall"
 
@@ -30,6 +31,17 @@ func buildWithProfiler(h *harness) string {
 func profilePrefix(o options, m measurement, s measuredServer) string {
 	name := strings.NewReplacer("/", "-", " ", "-", ",", "").Replace(fmt.Sprint(m, "-", s.name))
 	return filepath.Join(o.profileDir, name)
+}
+
+// profileOwnProcess starts a CPU profile of the workers. The returned function completes and saves it.
+func profileOwnProcess(h *harness, prefix string) (save func()) {
+	file, err := os.Create(prefix + "-client.pprof")
+	h.check(err)
+	h.check(pprof.StartCPUProfile(file))
+	return func() {
+		pprof.StopCPUProfile()
+		h.check(file.Close())
+	}
 }
 
 // profileNodes starts a CPU profile of each node. The returned function completes and saves them.

@@ -8,13 +8,11 @@ import (
 	"lockd/bench/load"
 )
 
-// medianFigures has the medians over all rounds of one measurement. CPU times and context
-// switches are those of one operation, such as a pair.
+// medianFigures has the medians over all rounds of one measurement. CPU times are those
+// of one operation, such as a pair.
 type medianFigures struct {
 	perSecond, p50, p99, longest float64
 	serverCPU, clientCPU         float64 // microseconds
-	serverSwitches               float64
-	errorCount, lostExclusions   int // sums over all rounds
 }
 
 func medianOver(reports []*load.Report, value func(*load.Report) float64) float64 {
@@ -34,24 +32,12 @@ func computeMedians(reports []*load.Report) (f medianFigures) {
 	f.longest = of(func(r *load.Report) float64 { return r.LongestMillis })
 	f.serverCPU = of(func(r *load.Report) float64 { return perOperation(r, 1e6*r.ServerCPUSeconds()) })
 	f.clientCPU = of(func(r *load.Report) float64 { return perOperation(r, 1e6*r.ClientCPUSeconds) })
-	f.serverSwitches = of(func(r *load.Report) float64 {
-		var sum uint64
-		for _, s := range r.Servers {
-			sum += s.ContextSwitches
-		}
-		return perOperation(r, float64(sum))
-	})
-	for _, r := range reports {
-		for _, n := range r.ErrorCounts {
-			f.errorCount += n
-		}
-		f.lostExclusions += r.LostExclusions
-	}
 	return f
 }
 
-const resultsHeader = "| measurement | server | per second | p50 ms | p99 ms | longest ms " +
-	"| CPU µs | switches | client CPU µs |\n| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
+const resultsHeader = "| measurement | server | per second | × etcd | × Redis | p50 ms | p99 ms | longest ms " +
+	"| CPU µs | client CPU µs | log entries |\n" +
+	"| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
 
 // The markers around the part of the output that belongs in docs/performance.md.
 const (
@@ -83,31 +69,46 @@ func writeReport(out io.Writer, o options, todo []measurement, results []measure
 	return writeGoals(out, goalsFor(o.minimalClient), todo, results)
 }
 
-// writeResults writes a Markdown table, and below it the errors, if there were any.
+// writeResults writes a Markdown table with a row for each measurement and server.
 func writeResults(out io.Writer, todo []measurement, results []measurementResult) error {
-	var rows, faults strings.Builder
+	var rows strings.Builder
 	for i, m := range todo {
 		if m.workload == idleWorkload {
 			continue // has no operations
 		}
 		for _, server := range m.servers {
 			for _, reports := range results[i].reports[server] {
-				f, name := computeMedians(reports), server
-				if len(results[i].reports[server]) > 1 {
-					name += " (" + reports[0].TargetNodes + ")"
-				}
-				serverUsage := "|" // not measured if a node is killed
-				if len(reports[0].Servers) > 0 {
-					serverUsage = fmt.Sprintf("%.0f | %.1f", f.serverCPU, f.serverSwitches)
-				}
-				fmt.Fprintf(&rows, "| `%v` | %s | %.0f | %.2f | %.2f | %.0f | %s | %.0f |\n",
-					m, name, f.perSecond, f.p50, f.p99, f.longest, serverUsage, f.clientCPU)
-				if f.errorCount+f.lostExclusions > 0 {
-					fmt.Fprintf(&faults, "\n`%v`, %s: %d errors, %d lost exclusions\n", m, name, f.errorCount, f.lostExclusions)
-				}
+				row := "| " + strings.Join(results[i].cells(m, server, reports), " | ") + " |\n"
+				rows.WriteString(strings.ReplaceAll(row, "  ", " ")) // empty cells
 			}
 		}
 	}
-	_, err := io.WriteString(out, resultsHeader+rows.String()+faults.String()+"\n")
+	_, err := io.WriteString(out, resultsHeader+rows.String()+"\n")
 	return err
+}
+
+// cells returns the row for the rounds of one server. A cell is empty if its value was not measured.
+func (r measurementResult) cells(m measurement, server string, reports []*load.Report) []string {
+	f, name := computeMedians(reports), server
+	if len(r.reports[server]) > 1 {
+		name += " (" + reports[0].TargetNodes + ")"
+	}
+	ratioTo := func(other string) string {
+		if server == etcdName || server == redisName || r.reports[other] == nil {
+			return ""
+		}
+		return fmt.Sprintf("%.2f", f.perSecond/computeMedians(r.reports[other][0]).perSecond)
+	}
+	var serverCPU, entries string
+	if len(reports[0].Servers) > 0 {
+		serverCPU = fmt.Sprintf("%.0f", f.serverCPU)
+	}
+	if len(r.entries[server]) > 0 {
+		entries = fmt.Sprintf("%.2f", medianOf(r.entries[server]))
+	}
+	return []string{
+		"`" + m.String() + "`", name, fmt.Sprintf("%.0f", f.perSecond), ratioTo(etcdName), ratioTo(redisName),
+		fmt.Sprintf("%.2f", f.p50), fmt.Sprintf("%.2f", f.p99), fmt.Sprintf("%.0f", f.longest),
+		serverCPU, fmt.Sprintf("%.0f", f.clientCPU), entries,
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,21 +39,15 @@ func startCappedClusters(h *harness, o options) (all []measuredServer) {
 		name  string
 		nodes int
 	}{{threeNodes, 3}, {nineNodes, 9}} {
-		s := measuredServer{name: size.name, isProfiled: o.profileDir != ""}
-		args := []string{"--groups", strconv.Itoa(o.scale.groups)}
-		s.cluster = proc.NewCluster(h, proc.Options{NodeCount: size.nodes, NodeArgs: args})
-		for _, n := range s.cluster.Nodes {
+		cluster := proc.Options{NodeCount: size.nodes, NodeArgs: []string{"--groups", strconv.Itoa(o.scale.groups)}}
+		s := startNodes(h, o, cluster, func(n *proc.Node) int {
 			container := startContainer(h, image, n)
+			containers = append(containers, container)
 			id, err := strconv.Atoi(h.run("docker", "inspect", "--format", "{{.State.Pid}}", container))
 			h.check(err)
-			containers = append(containers, container)
-			s.addrs, s.processIDs = append(s.addrs, strings.TrimPrefix(n.URL, "http://")), append(s.processIDs, id)
-		}
-		for _, n := range s.cluster.Nodes {
-			proc.Eventually(h, proc.Patience, n.Name+" is ready", func() bool {
-				return proc.GetJSON(n.URL, "/readyz").StatusCode == http.StatusOK
-			})
-		}
+			return id
+		})
+		s.name, s.isProfiled = size.name, o.profileDir != ""
 		all = append(all, s)
 	}
 	// The cap comes last, because it would only slow the start.

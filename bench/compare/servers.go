@@ -16,10 +16,15 @@ import (
 // measuredServer is a cluster, or the no-op server.
 type measuredServer struct {
 	name       string
-	addrs      []string
+	addrs      []string // URLs, except for Redis
 	processIDs []int
 	cluster    *proc.Cluster // nil for other services than lockd
 	isProfiled bool          // the nodes are from buildWithProfiler
+
+	// These are empty with --open. The secrets are tokens or passwords: that of the workers, and that for the set-up.
+	ca                  *certificateAuthority
+	caFile              string // only for lockd's clients
+	secret, adminSecret string
 }
 
 // startServers starts the servers for the measurements of one stage.
@@ -38,40 +43,32 @@ func startServers(h *harness, o options, todo []measurement) (all []measuredServ
 		all = append(all, startCluster(h, o, baselineName, o.baseline))
 	}
 	if isNeeded(etcdName) && o.etcd != "" {
-		all = append(all, startEtcd(h, o.etcd, o.nodes))
+		all = append(all, startEtcd(h, o))
 	}
 	if isNeeded(redisName) && o.redis != "" {
-		all = append(all, startRedis(h, o.redis))
+		all = append(all, startRedis(h, o))
 	}
 	if isNeeded(noopName) {
-		all = append(all, startNoop(h))
+		all = append(all, startNoop(h, o))
 	}
 	return all
 }
 
 // startNoop starts the no-op server in this process, which does nothing else while
 // "lockd bench" runs.
-func startNoop(h *harness) measuredServer {
+func startNoop(h *harness, o options) measuredServer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	h.check(err)
+	s := measuredServer{name: noopName, addrs: []string{o.ca.url(l.Addr().String())}, processIDs: []int{os.Getpid()}}
 	server := &http.Server{Handler: noop.New()}
-	go server.Serve(l)
 	h.Cleanup(func() { server.Close() })
-	return measuredServer{name: noopName, addrs: []string{l.Addr().String()}, processIDs: []int{os.Getpid()}}
-}
-
-func startCluster(h *harness, o options, name, binary string, args ...string) measuredServer {
-	s := measuredServer{name: name, isProfiled: o.profileDir != "" && binary == o.lockd}
-	s.cluster = proc.NewCluster(h, proc.Options{NodeCount: o.nodes, NodeArgs: args})
-	for _, n := range s.cluster.Nodes {
-		n.SetBinary(binary)
-		n.Start()
-		s.addrs = append(s.addrs, strings.TrimPrefix(n.URL, "http://"))
-		s.processIDs = append(s.processIDs, n.ProcessID())
+	if o.ca == nil {
+		go server.Serve(l)
+		return s
 	}
-	for _, n := range s.cluster.Nodes {
-		n.AwaitReady(proc.Patience)
-	}
+	files := o.ca.issue(h, h.TempDir(), "noop")
+	s.caFile = files.ca
+	go server.ServeTLS(l, files.certificate, files.key)
 	return s
 }
 

@@ -1,0 +1,180 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"lockd/bench/load"
+	"lockd/internal/testing/proc"
+)
+
+// serviceClient is a client of lockd, etcd or Redis, with connections of its own.
+type serviceClient interface {
+	// newLocker prepares for one more worker. It must not be called concurrently.
+	newLocker(context.Context) (locker, error)
+	Close() error
+}
+
+// maxParallelWarmUps limits the workers that connect at the same time, so that no TLS handshake times out.
+const maxParallelWarmUps = 32
+
+// workerRound is one round of a lockWorkload on one server. Its workers are goroutines of this process.
+type workerRound struct {
+	server  measuredServer
+	runner  *pairRunner
+	python  string
+	clients []serviceClient
+	pairs   atomic.Uint64 // completed since the connections are warm
+}
+
+// measureWorkers measures one round. For lockd, it also returns the log entries per pair. Any error ends the command.
+func measureWorkers(
+	ctx context.Context, h *harness, o options, m measurement, s measuredServer, config load.Config,
+) (report *load.Report, entriesPerPair float64) {
+	ctx, cancel := context.WithTimeout(ctx, o.warmup+o.duration+2*proc.Patience)
+	defer cancel()
+	check := func(err error) {
+		if err != nil {
+			h.Fatalf("%v, %s: %v", m, s.name, err)
+		}
+	}
+	w, _ := findLockWorkload(config.Workload)
+	r := &workerRound{server: s, runner: newPairRunner(w, workloadNamespaces(h, o, m, s, w)), python: o.python}
+	lockers, err := r.connect(ctx, m.clients)
+	check(err)
+	check(r.warmUp(ctx, lockers))
+	runtime.GC() // the garbage of the previous round is not this server's
+	countsEntries := s.cluster != nil && m.stage() == commonStage
+	var entriesBefore uint64
+	if countsEntries {
+		entriesBefore = appliedEntries(h, s)
+	}
+	if s.isProfiled && m.stage() == commonStage {
+		defer profileOwnProcess(h, profilePrefix(o, m, s))()
+		defer profileNodes(h, s, profilePrefix(o, m, s))()
+	}
+	report, err = r.measure(ctx, config, lockers)
+	check(err)
+	check(r.closeClients())
+	if countsEntries {
+		entriesPerPair = float64(appliedEntries(h, s)-entriesBefore) / float64(r.pairs.Load())
+	}
+	return report, entriesPerPair
+}
+
+// workloadNamespaces returns the namespaces of a round. For etcd and Redis, they are only prefixes of keys.
+func workloadNamespaces(h *harness, o options, m measurement, s measuredServer, w lockWorkload) (namespaces []string) {
+	count := cmp.Or(o.namespaces, m.clients)
+	if w.collides() || w.locksPerPair > 1 {
+		if s.cluster != nil {
+			return namespacesAcrossGroups(h, s, spreadNamespaces)
+		}
+		count = spreadNamespaces
+	}
+	for i := range count {
+		namespaces = append(namespaces, namespaceName(i))
+	}
+	return namespaces
+}
+
+func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
+	switch s := r.server; {
+	case s.name == etcdName:
+		return newEtcdClient(s, r.runner.lockWorkload)
+	case s.name == redisName:
+		return newRedisClient(s)
+	case r.runner.isPython:
+		return startPythonClient(ctx, r.python, s)
+	default:
+		return goClient{s.newGoClient(s.secret)}, nil
+	}
+}
+
+// connect creates the clients, and returns a locker for each worker.
+func (r *workerRound) connect(ctx context.Context, workers int) (lockers []locker, err error) {
+	for worker := range workers {
+		if worker == 0 || r.runner.isSeparate {
+			c, err := r.newClient(ctx)
+			if err != nil {
+				return nil, fmt.Errorf("create a client: %w", err)
+			}
+			r.clients = append(r.clients, c)
+		}
+		lock, err := r.clients[len(r.clients)-1].newLocker(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("prepare a worker: %w", err)
+		}
+		lockers = append(lockers, lock)
+	}
+	return lockers, nil
+}
+
+// warmUp opens the connections. A client of lockd learns the leader of a namespace from its first response, and
+// connects to it with a later request, so a separate client visits each of its namespaces twice.
+func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
+	var workers errgroup.Group
+	workers.SetLimit(maxParallelWarmUps)
+	for worker, lock := range lockers {
+		visits := r.runner.namespacesOf(worker)
+		if r.server.cluster == nil || !r.runner.isSeparate {
+			visits = visits[:1]
+		}
+		workers.Go(func() error {
+			for _, namespace := range slices.Concat(visits, visits) {
+				if err := lockAndRelease(ctx, lock, []string{fmt.Sprint(namespace, "/warm", worker)}); err != nil {
+					return fmt.Errorf("warm up: %w", err)
+				}
+			}
+			return nil
+		})
+	}
+	return workers.Wait()
+}
+
+// measure runs the workers. It returns the first error of any pair, also of one outside the measured time.
+func (r *workerRound) measure(ctx context.Context, config load.Config, lockers []locker) (*load.Report, error) {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var workers []func(context.Context) error
+	for worker, lock := range lockers {
+		pair := r.runner.pairFunc(worker, lock)
+		workers = append(workers, func(ctx context.Context) error {
+			if err := pair(ctx); err != nil {
+				fail(err)
+				return err
+			}
+			r.pairs.Add(1)
+			return nil
+		})
+	}
+	// Python's processes are observed like servers, and then counted as the client.
+	serverCount := len(config.ServerPIDs)
+	for _, c := range r.clients {
+		if python, ok := c.(*pythonClient); ok {
+			config.ServerPIDs = append(slices.Clip(config.ServerPIDs), python.cmd.Process.Pid)
+		}
+	}
+	report, err := load.MeasurePairs(ctx, config, workers)
+	if err := cmp.Or(context.Cause(ctx), err); err != nil {
+		return nil, err
+	}
+	for _, python := range report.Servers[serverCount:] {
+		report.ClientCPUSeconds += python.CPUSeconds
+	}
+	report.Servers = report.Servers[:serverCount]
+	return report, nil
+}
+
+func (r *workerRound) closeClients() error {
+	var clients errgroup.Group
+	for _, c := range r.clients {
+		clients.Go(c.Close)
+	}
+	return clients.Wait()
+}

@@ -1,0 +1,168 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A locker acquires all named locks for one worker, and waits while others hold them. A name is NAMESPACE/LOCK.
+type locker func(ctx context.Context, names []string) (grant, error)
+
+type grant struct {
+	tokens  []uint64 // one for each lock; nil if the service has no fencing tokens
+	release func() error
+}
+
+// lockWorkload describes the pairs that each worker repeats. It is the same for all services.
+type lockWorkload struct {
+	locksPerPair int
+	commonLocks  int // how many locks all workers choose from; 0: each worker has its own
+	holdTime     time.Duration
+	isSeparate   bool // each worker has its own client
+	isPython     bool // lockd's clients are Python processes
+	// isHandOff excludes Redis. Without a queue, the worker that releases the lock would mostly get it again.
+	isHandOff bool
+}
+
+var lockWorkloads = map[string]lockWorkload{
+	"pair":     {locksPerPair: 1},
+	"hot":      {locksPerPair: 1, commonLocks: 1000, holdTime: time.Millisecond},
+	"contend":  {locksPerPair: 1, commonLocks: 1, isHandOff: true},
+	"multi":    {locksPerPair: 3},
+	"transfer": {locksPerPair: 2, commonLocks: 1000, holdTime: time.Millisecond},
+	"python":   {locksPerPair: 1, isSeparate: true, isPython: true},
+}
+
+// separateSuffix in the name of a workload gives each worker its own client.
+const separateSuffix = "-separate"
+
+// findLockWorkload looks up a name of lockWorkloads. It may end in separateSuffix.
+func findLockWorkload(name string) (w lockWorkload, found bool) {
+	name, isSeparate := strings.CutSuffix(name, separateSuffix)
+	w, found = lockWorkloads[name]
+	w.isSeparate = w.isSeparate || isSeparate
+	return w, found
+}
+
+func (w lockWorkload) collides() bool { return w.commonLocks > 0 }
+
+const (
+	// namespacePrefix begins the name of every namespace, also in lockd bench. The clients may lock nothing else.
+	namespacePrefix = "bench-"
+	// spreadNamespaces is the number of namespaces for common locks and multi-locks: four in each group.
+	spreadNamespaces = 16
+	// ownNames is the number of names that a worker uses in turn for its own locks.
+	ownNames = 64
+)
+
+func namespaceName(i int) string { return namespacePrefix + strconv.Itoa(i) }
+
+// pairRunner runs the pairs of all workers of one round.
+type pairRunner struct {
+	lockWorkload
+	namespaces []string
+	checkers   []exclusionChecker // by the number of a common lock
+}
+
+func newPairRunner(w lockWorkload, namespaces []string) *pairRunner {
+	return &pairRunner{w, namespaces, make([]exclusionChecker, w.commonLocks)}
+}
+
+// namespacesOf returns the namespaces that a worker uses.
+func (r *pairRunner) namespacesOf(worker int) (namespaces []string) {
+	if r.collides() {
+		return r.namespaces[:min(r.commonLocks, len(r.namespaces))]
+	}
+	for i := range r.locksPerPair {
+		namespaces = append(namespaces, r.namespaces[(worker+i)%len(r.namespaces)])
+	}
+	return namespaces
+}
+
+// pairFunc returns the function that a worker calls for each pair.
+func (r *pairRunner) pairFunc(worker int, lock locker) func(context.Context) error {
+	if r.collides() {
+		return func(ctx context.Context) error { return r.useCommonLocks(ctx, lock) }
+	}
+	namespaces, prefix, turn := r.namespacesOf(worker), "/w"+strconv.Itoa(worker)+"-", 0
+	return func(ctx context.Context) error {
+		turn++
+		names := make([]string, len(namespaces))
+		for i, namespace := range namespaces {
+			names[i] = namespace + prefix + strconv.Itoa(turn%ownNames)
+		}
+		return lockAndRelease(ctx, lock, names)
+	}
+}
+
+func lockAndRelease(ctx context.Context, lock locker, names []string) error {
+	g, err := lock(ctx, names)
+	if err != nil {
+		return err
+	}
+	return g.release()
+}
+
+// useCommonLocks holds random locks, and fails if they were not exclusive.
+func (r *pairRunner) useCommonLocks(ctx context.Context, lock locker) error {
+	numbers, names := make([]int, 0, r.locksPerPair), make([]string, 0, r.locksPerPair)
+	for len(numbers) < r.locksPerPair {
+		if n := rand.IntN(r.commonLocks); !slices.Contains(numbers, n) {
+			numbers, names = append(numbers, n), append(names, r.namespaces[n%len(r.namespaces)]+"/c"+strconv.Itoa(n))
+		}
+	}
+	g, err := lock(ctx, names)
+	if err != nil {
+		return err
+	}
+	for i, n := range numbers {
+		var token uint64
+		if g.tokens != nil {
+			token = g.tokens[i]
+		}
+		if violation := r.checkers[n].enter(token); violation != nil {
+			err = fmt.Errorf("%s: %w", names[i], violation)
+		}
+	}
+	time.Sleep(r.holdTime)
+	for _, n := range numbers {
+		r.checkers[n].leave()
+	}
+	return errors.Join(err, g.release())
+}
+
+// exclusionChecker observes the holders of one lock. Two holders seldom overlap if the lock is held for no time, so it
+// also checks that they arrive in the order of their tokens.
+type exclusionChecker struct {
+	mu        sync.Mutex
+	holders   int
+	lastToken uint64
+}
+
+// enter counts a holder, even if it returns an error. The token is 0 if the service has none.
+func (c *exclusionChecker) enter(token uint64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holders++
+	if c.holders > 1 {
+		return errors.New("two workers hold the lock")
+	}
+	if token != 0 && token <= c.lastToken {
+		return fmt.Errorf("token %d was granted after token %d", token, c.lastToken)
+	}
+	c.lastToken = token
+	return nil
+}
+
+func (c *exclusionChecker) leave() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.holders--
+}
