@@ -117,7 +117,7 @@ func (j *command) buildRequest(now time.Duration, t Target) Question {
 		return Question{Command: shardpb.MustMarshal(lease.RegisterCommand(j.cmd, j.ticket))}
 	case confirming, confirmingInDoubt:
 		if j.earlyRead != nil {
-			return Question{earlyRead: j.earlyRead}
+			return Question{awaited: &j.earlyRead.sideRequests}
 		}
 		return Question{Query: &shardpb.ConfirmLeaseQuery{Lease: j.acquire.Lease, Grants: j.result.Grants}}
 	case cancelling, undoing:

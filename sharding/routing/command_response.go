@@ -102,9 +102,11 @@ func (j *command) classifyRegistration(r response) response {
 
 // classifyConfirmation completes the result of the acquire with what the home knows about the lease.
 func (j *command) classifyConfirmation(r response) response {
-	home, ok := r.message.(*leasepb.Result)
 	wasEarly := j.earlyRead != nil
-	j.earlyRead = nil
+	if wasEarly {
+		r, j.earlyRead = j.earlyRead.response(r), nil
+	}
+	home, ok := r.message.(*leasepb.Result)
 	switch {
 	case wasEarly && (!ok || home.HasLostLock):
 		return r.as(unconfirmed, nil)

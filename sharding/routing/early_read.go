@@ -1,10 +1,7 @@
 package routing
 
 import (
-	"sync"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -29,12 +26,10 @@ const maxEarlyReadAge = 250 * time.Millisecond
 
 // earlyRead is a ConfirmLeaseQuery that runs beside an acquire.
 type earlyRead struct {
-	query   QueryRequest
-	beganAt time.Duration
-
-	mu      sync.Mutex
-	isDone  bool
-	deliver func(proto.Message, error) // nil until the acquire needs the response
+	sideRequests
+	query       QueryRequest
+	dispatchErr error
+	beganAt     time.Duration
 }
 
 // startEarlyRead reads the lease of an acquire. The read ends by itself within maxEarlyReadAge.
@@ -46,30 +41,17 @@ func (c *Requests) startEarlyRead(now time.Duration, a *leasepb.Acquire) *earlyR
 	read := &earlyRead{query: QueryRequest{Query: q}, beganAt: now}
 	request := c.NewRequestByHash(lease.IDFromBytes(a.Lease).HomeHash(), &read.query)
 	request.search.deadline = now + c.ScaleTimeout(maxEarlyReadAge)
-	c.Dispatch(request, read.finish)
+	read.start(c, request, &read.dispatchErr)
 	return read
 }
 
-// finish needs no error: a read without a response is repeated by the acquire, which then sees the error itself.
-func (read *earlyRead) finish(error) {
-	read.mu.Lock()
-	read.isDone = true
-	deliver := read.deliver
-	read.mu.Unlock()
-	if deliver != nil {
-		deliver(read.query.answer, nil)
+// response returns the outcome of a read that has completed, given the response that reports the completion. After a
+// failure it has no message. The acquire then repeats the read, and sees the error itself.
+func (read *earlyRead) response(r response) response {
+	if read.dispatchErr == nil {
+		r.message = read.query.answer
 	}
-}
-
-// then calls deliver when the read has ended, with nil if it has failed.
-func (read *earlyRead) then(deliver func(proto.Message, error)) {
-	read.mu.Lock()
-	read.deliver = deliver
-	isDone := read.isDone
-	read.mu.Unlock()
-	if isDone {
-		deliver(read.query.answer, nil)
-	}
+	return r
 }
 
 // canConfirm reports whether the read may confirm a result that has arrived now.

@@ -17,7 +17,12 @@ func needsSteps(t *Topology, cmd *leasepb.Command) bool {
 	if cmd.Key == nil || !release.GetMulti() || t.ClusterFormat < lease.ReleaseStepsFormat {
 		return false
 	}
-	return len(release.Locks) == 0 || slices.ContainsFunc(release.Locks, func(r *leasepb.ReleaseRef) bool { return r.Token == 0 })
+	return !namesAllTokens(release)
+}
+
+func namesAllTokens(release *leasepb.Release) bool {
+	lacksToken := func(r *leasepb.ReleaseRef) bool { return r.Token == 0 }
+	return len(release.Locks) > 0 && !slices.ContainsFunc(release.Locks, lacksToken)
 }
 
 // keyedRelease is the job of a release in steps, which lease/release_steps.go describes. It sends BEGIN to the home

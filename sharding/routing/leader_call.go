@@ -104,9 +104,9 @@ func (c *Call) Ask(now time.Duration, g GroupClient, peers PeerCaller, e *Leader
 	c.Replica, c.group = g, e.Group()
 	q := e.Question(now)
 	switch t := e.target; {
-	case q.earlyRead != nil:
+	case q.awaited != nil:
 		c.Replica = nil
-		q.earlyRead.then(c.Answered)
+		q.awaited.then(func() { c.Answered(nil, nil) })
 	case !t.Local:
 		raw, err := q.Encode(c.group, t.Term)
 		if err != nil {
@@ -155,8 +155,8 @@ type PeerCaller interface {
 type Question struct {
 	Command []byte
 	Query   proto.Message
-	// earlyRead, if set, is the query. It has been sent already.
-	earlyRead *earlyRead
+	// awaited, if set, replaces the question. The response has no message, and arrives when they have completed.
+	awaited *sideRequests
 }
 
 // Encode returns the message with the question for the replica of another node.

@@ -40,6 +40,12 @@ type divisibleJob interface {
 	hasMoved() bool
 }
 
+// delegatingJob is a job that leaves some of its work to sideRequests.
+type delegatingJob interface {
+	// needsLeader reports whether the next question is for a leader, as opposed to a wait for those requests.
+	needsLeader() bool
+}
+
 // RequestEvent is an event for a LeaderRequest. The zero value says that time has passed,
 // that the status of the group has changed, or that the request begins.
 type RequestEvent struct {
@@ -106,6 +112,10 @@ func (e *LeaderRequest) Step(now time.Duration, st consensus.ReplicaStatus, ev R
 	}
 	if j, ok := e.job.(divisibleJob); ok && j.hasMoved() {
 		return RequestAction{Done: true}
+	}
+	if j, ok := e.job.(delegatingJob); ok && !j.needsLeader() {
+		e.isCallOpen, e.target = true, Target{}
+		return RequestAction{Ask: true, Until: e.search.deadline}
 	}
 	e.search.reroute()
 	if e.search.group != group {

@@ -16,9 +16,9 @@ import (
 )
 
 // multiGroupRelease is the job of a release that concerns several groups: the home group of
-// the lease and the groups of the locks. It asks them one after the other. If the lease
-// does not hold a lock, a transaction may be asking for it: the home group aborts that
-// transaction, and knows whether the lease exists.
+// the lease and the groups of the locks. It asks them one after the other, unless a
+// parallelRelease does that for it. If the lease does not hold a lock, a transaction may be
+// asking for it: the home group aborts that transaction, and knows whether the lease exists.
 type multiGroupRelease struct {
 	requests        *Requests
 	ring            *ring.Ring
@@ -99,6 +99,10 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 	if part.Withdraw && len(part.Locks) == 0 {
 		return &QueryRequest{Query: &shardpb.LeaseQuery{Lease: part.Lease}}
 	}
+	return j.commandForRelease(now, part)
+}
+
+func (j *multiGroupRelease) commandForRelease(now time.Duration, part *leasepb.Release) *command {
 	cmd := &leasepb.Command{AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Op: &leasepb.Command_Release{Release: part}}
 	if !part.Withdraw || j.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(j.cmd.Key)

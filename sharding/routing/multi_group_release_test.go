@@ -27,6 +27,9 @@ type releaseRig struct {
 	action  RequestAction
 	asked   *leasepb.Command // the last request; nil for a query of the lease
 	result  func() (*leasepb.Result, error)
+	// parts are the requests that run beside this one, and onDone is called when such a request has completed.
+	parts  []*releaseRig
+	onDone func(error)
 }
 
 // newReleaseRig starts the release of some locks of a lease, each written as place/lock or
@@ -38,6 +41,12 @@ func newReleaseRig(t *testing.T, key *leasepb.IdempotencyKey, locks ...string) *
 		Self: here, Boot: selfBoot, RandomSource: rand.Reader,
 		Now: func() time.Duration { return r.now }, WallClock: func() time.Time { return rigToday },
 	})
+	core.Dispatch = func(request *LeaderRequest, done func(error)) func() {
+		part := &releaseRig{t: t, ring: r.ring, now: r.now, request: request, onDone: done}
+		r.parts = append(r.parts, part)
+		part.step(RequestEvent{})
+		return func() {}
+	}
 	core.AdoptedTopology.Publish(&Topology{Ring: r.ring, ClusterFormat: lease.Format})
 	id := leaseID(1)
 	op := &leasepb.Release{Lease: id[:], Multi: len(locks) != 1, Namespace: "jobs"}
@@ -78,8 +87,15 @@ func (r *releaseRig) step(ev RequestEvent) {
 		}
 		ev = RequestEvent{}
 	}
+	if r.action.Done && r.onDone != nil {
+		r.onDone(nil)
+	}
 	if r.action.Ask {
 		q := r.request.job.buildRequest(r.now, r.request.target)
+		if q.awaited != nil {
+			q.awaited.then(func() { r.step(RequestEvent{Answered: true}) })
+			return
+		}
 		if r.asked = nil; q.Query != nil {
 			return
 		}
@@ -135,6 +151,18 @@ func (r *releaseRig) hears(result *leasepb.Result) {
 
 func (r *releaseRig) fails(err error) { r.step(RequestEvent{Answered: true, Err: err}) }
 
+// findsNoLeader refuses each send until the request gives up.
+func (r *releaseRig) findsNoLeader() {
+	for i := 0; i < 1000 && !r.action.Done; i++ {
+		if r.action.Ask {
+			r.fails(consensus.ErrUnreachable)
+			continue
+		}
+		r.now = r.action.Until
+		r.step(RequestEvent{})
+	}
+}
+
 // released returns a group's answer that it has released locks.
 func (r *releaseRig) released(locks ...string) *leasepb.Result {
 	result := &leasepb.Result{}
@@ -181,7 +209,7 @@ func (r *releaseRig) expectReleased(want, wantNotHeld []string, wantCancelled bo
 	}
 }
 
-// The home group is asked first. If the lease has ended, no other group is asked.
+// Unless all tokens are known, the home group is asked first. If the lease has ended, no other group is asked.
 func TestReleaseOverSeveralGroups(t *testing.T) {
 	r := newReleaseRig(t, nil, "a/x", "jobs/x", "far/x", "a/y:7")
 	r.expect("release jobs/x")
@@ -429,17 +457,7 @@ func TestS6ReleaseWhoseOutcomeIsUnknown(t *testing.T) {
 		if len(locks) > 1 {
 			r.hears(r.released(locks[0]))
 		}
-		for range 1000 {
-			if r.action.Done {
-				break
-			}
-			if r.action.Ask {
-				r.fails(consensus.ErrUnreachable)
-				continue
-			}
-			r.now = r.action.Until
-			r.step(RequestEvent{})
-		}
+		r.findsNoLeader()
 		_, err := r.done()
 		return r, err
 	}
@@ -447,7 +465,7 @@ func TestS6ReleaseWhoseOutcomeIsUnknown(t *testing.T) {
 	if _, err := unavailable("a/x:7"); !errors.As(err, &down) {
 		t.Errorf("nothing was done, and it got %v", err)
 	}
-	if _, err := unavailable("jobs/x:3", "a/x:7"); !errors.Is(err, api.ErrOutcomeUnknown) {
+	if _, err := unavailable("jobs/x", "a/x:7"); !errors.Is(err, api.ErrOutcomeUnknown) {
 		t.Errorf("one of two was released, and it got %v", err)
 	}
 }

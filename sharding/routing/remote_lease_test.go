@@ -234,7 +234,7 @@ func TestR29EarlyRead(t *testing.T) {
 				}
 				r.now += c.took
 				r.step(RequestEvent{Answered: true, Answer: remoteGrant(c.unchangedFor)})
-				if r.sent.earlyRead != nil {
+				if r.sent.awaited != nil {
 					NewCall(func(answer proto.Message, err error) {
 						r.step(RequestEvent{Answered: true, Answer: answer, Err: err})
 					}).Ask(r.now, nil, nil, r.request)

@@ -165,6 +165,10 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	}
 	if several {
 		j := newMultiGroupRelease(c, t.Ring, cmd)
+		if len(j.pendingReleases) > 1 && namesAllTokens(cmd.GetRelease()) {
+			p := &parallelRelease{whole: j}
+			return c.NewRequestByHash(home, p), j.mergedResult, nil
+		}
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)

@@ -1,0 +1,40 @@
+package routing
+
+import "sync"
+
+// sideRequests are leader requests that run beside the job that has started them. The job waits for them by returning
+// a Question with awaited set. Each ends by its own deadline, even if the job is abandoned.
+type sideRequests struct {
+	mu      sync.Mutex
+	running int
+	onDone  func() // nil until the job waits
+}
+
+// start runs a request. If the request cannot start or loses its group, its job gets no response, and the error is
+// stored in dispatchErr. start must not be called after then.
+func (s *sideRequests) start(c *Requests, e *LeaderRequest, dispatchErr *error) {
+	s.mu.Lock()
+	s.running++
+	s.mu.Unlock()
+	c.Dispatch(e, func(err error) {
+		*dispatchErr = err
+		s.mu.Lock()
+		s.running--
+		isLast, onDone := s.running == 0, s.onDone
+		s.mu.Unlock()
+		if isLast && onDone != nil {
+			onDone()
+		}
+	})
+}
+
+// then calls onDone when all requests have completed. Their jobs may be read from then on.
+func (s *sideRequests) then(onDone func()) {
+	s.mu.Lock()
+	s.onDone = onDone
+	isDone := s.running == 0
+	s.mu.Unlock()
+	if isDone {
+		onDone()
+	}
+}
