@@ -98,6 +98,7 @@ type leadership struct {
 	// applied, and their term would not distinguish them from those of a second one.
 	givenUpTerm    uint64
 	delayedCommits delayedCommits
+	deferral       deferral
 }
 
 // ReplicaActions are the actions that a turn asks for, in the order in which they are
@@ -418,7 +419,9 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	for {
 		r.updateLeadership(now)
 		r.admitProposals(now)
-		r.appendProposals()
+		if !r.defersProposals(now) {
+			r.appendProposals()
+		}
 		r.appendChanges(now)
 		r.handleReady(now)
 		r.updateLeadership(now) // an applied membership change may have ended the leadership
@@ -438,6 +441,7 @@ func (r *Replica) finishTurn(now time.Duration) *ReplicaActions {
 	r.startEarlyElection(now)
 	r.turn.actions.Messages = r.leadership.delayedCommits.appendDue(now, r.turn.actions.Messages)
 	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.delayedCommits.sendDueAt)
+	r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, r.leadership.deferral.until)
 	if at := r.campaign.lostLeader.campaignAt; at > now { // an overdue campaign waits for a write, which begins a turn
 		r.turn.actions.NextWakeup = EarlierTime(r.turn.actions.NextWakeup, at)
 	}

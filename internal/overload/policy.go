@@ -21,6 +21,8 @@ type Policy struct {
 	IsUrgent func(query any) bool
 	// Precedence classifies a proposal. It is called for each one while others wait, so it must be cheap.
 	Precedence func(data []byte) Precedence
+	// MayDefer reports whether a proposal may wait a moment for another one, to share its fsync. It may be nil.
+	MayDefer func(data []byte) bool
 }
 
 // Precedence says whether a proposal passes those that wait for the window.

@@ -3,7 +3,7 @@ package datagroup
 import (
 	"fmt"
 
-	"lockd/lease"
+	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 )
 
@@ -11,13 +11,30 @@ import (
 // consensus calls it before the leader appends the command. Senders retry for as long as a range is frozen or a group
 // is closed, and each retry would otherwise be a replicated write (R38).
 func (s *Shard) ScreenProposal(data []byte) (refusal any) {
-	cmd, err := lease.DecodeCommand(data)
+	cmd, err := s.decodeProposal(data)
 	if err != nil {
 		return fmt.Errorf("%w: %w", routing.ErrMalformed, err)
 	}
 	if result := s.State.RefuseMisrouted(cmd); result != nil {
 		return result
 	}
-	s.keepDecoded(data, cmd)
 	return nil
+}
+
+// mayDefer reports whether a command is a step after the commit of a transaction, for which no client waits. A request
+// that needs its effect is a proposal itself, or has the leader propose a Finish of its own (R4). The Finish of an
+// abort is urgent, because it opens a lock.
+func (s *Shard) mayDefer(data []byte) bool {
+	cmd, err := s.decodeProposal(data)
+	if err != nil {
+		return false // ScreenProposal reports it
+	}
+	switch op := cmd.Op.(type) {
+	case *leasepb.Command_Finish:
+		isFromCoordinator := cmd.Term == 0
+		return op.Finish.GetCommit() && isFromCoordinator
+	case *leasepb.Command_Finished, *leasepb.Command_RemoteLeasesEmpty:
+		return true
+	}
+	return false
 }

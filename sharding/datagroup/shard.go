@@ -101,6 +101,18 @@ func (s *Shard) keepDecoded(data []byte, cmd *leasepb.Command) {
 	s.checkedBytes += len(data)
 }
 
+// decodeProposal returns the command of a proposal, which a leader examines several times.
+func (s *Shard) decodeProposal(data []byte) (*leasepb.Command, error) {
+	if len(data) > 0 && s.checkedCommands[&data[0]] != nil {
+		return s.checkedCommands[&data[0]], nil
+	}
+	cmd, err := lease.DecodeCommand(data)
+	if err == nil {
+		s.keepDecoded(data, cmd)
+	}
+	return cmd, err
+}
+
 // decodeEntry returns the command of an entry with data.
 func (s *Shard) decodeEntry(data []byte) (*leasepb.Command, error) {
 	if cmd := s.checkedCommands[&data[0]]; cmd != nil {

@@ -21,6 +21,7 @@ const (
 func (s *Shard) OverloadPolicy() *overload.Policy {
 	return &overload.Policy{
 		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
+		MayDefer: s.mayDefer,
 	}
 }
 

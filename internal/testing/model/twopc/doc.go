@@ -25,7 +25,9 @@
 // A message stays in a set after it is sent. It can be delivered at any time, more than
 // once, or never. A new leader of the home group does not know which transactions are
 // driven; it aborts them or continues them. One step loses all messages at once, so that
-// recovery depends on the logs alone.
+// recovery depends on the logs alone. So the model covers a leader that defers Finish or its
+// acknowledgement. A release is a step of one participant, which does not look at the home
+// group, so the parts of a release may be sent in parallel.
 //
 // Every state is checked for these properties:
 //   - Mutual exclusion: there are no two holders, unless both share the lock.
