@@ -29,11 +29,10 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	for i, name := range a.names {
 		body.Locks = append(body.Locks, api.RequestedLock{LockName: name, RequestedMode: modes[i]})
 	}
-	r := &Request{Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body}
-	if len(a.names) == 1 {
-		r.namespace = a.names[0].Namespace
+	return &Request{
+		Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body,
+		namespace: a.names[0].Namespace, // the home of the lease
 	}
-	return r
 }
 
 // sendRequest sends the request once more, and plans the next time. A second request goes to a node that has none of

@@ -49,9 +49,7 @@ func (c *Client) releaseByBody(ctx context.Context, names []api.LockName, tokens
 		locks[i] = api.GrantedLock{LockName: name, Token: tokens[i]}
 	}
 	r := newMultilockRelease(map[string]any{"lease": lease, "locks": locks})
-	if len(names) == 1 {
-		r.namespace = names[0].Namespace
-	}
+	r.namespace = names[0].Namespace
 	var result struct {
 		NotHeld []api.LockName `json:"not_held"`
 	}

@@ -79,6 +79,9 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 			return err
 		}
 	}
+	if req.Lease == nil {
+		x.namespace = locks[0].Namespace // the home of the new lease, whose leader coordinates
+	}
 	if isWithdrawal(r) {
 		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
 	}
@@ -136,7 +139,7 @@ func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multi
 	}
 	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true}
 	if len(refs) > 0 {
-		op.Namespace = refs[0].Namespace
+		op.Namespace, x.namespace = refs[0].Namespace, refs[0].Namespace
 	}
 	released, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_Release{Release: op}})
 	if err != nil {
