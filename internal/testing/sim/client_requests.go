@@ -41,8 +41,6 @@ func (c *simulatedClient) Send(r *users.Request) {
 		s.reference.checkSlotsOfHolders(view)
 	}
 	switch {
-	case op.Kind == history.KindRelease:
-		c.checkRelease(r, called)
 	case op.Kind == history.KindForceRelease:
 		l := s.reference.lockHistories[lockName{op.Namespace, op.Lock}]
 		op.Answer.IsInParts = l != nil && l.partlyForcedAt >= called
@@ -55,6 +53,11 @@ func (c *simulatedClient) Send(r *users.Request) {
 		s.eventCounts["lease ends acknowledged"]++
 	}
 	noteAnswer(r, &o)
+	if op.Kind == history.KindRelease {
+		for i := range r.Operations {
+			c.checkRelease(r, &r.Operations[i], called)
+		}
+	}
 	if o.kind == history.OutcomeLeaseGone {
 		s.noteLeaseEndInParts(r)
 	}
@@ -96,9 +99,12 @@ func newCommand(r *users.Request) *leasepb.Command {
 			Namespace: op.Namespace, New: &leasepb.NewLease{TtlMs: r.Lease.TTL.Milliseconds(), LockDelayMs: r.Lease.LockDelay.Milliseconds()},
 		}}}
 	case history.KindRelease:
-		return &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{
-			Lease: id[:], Locks: []*leasepb.ReleaseRef{{Namespace: op.Namespace, Lock: op.Lock, Token: uint64(op.Token)}},
-		}}}
+		release := &leasepb.Release{Lease: id[:], Multi: len(r.Operations) > 1}
+		for _, op := range r.Operations {
+			ref := &leasepb.ReleaseRef{Namespace: op.Namespace, Lock: op.Lock, Token: uint64(op.Token)}
+			release.Locks = append(release.Locks, ref)
+		}
+		return &leasepb.Command{Op: &leasepb.Command_Release{Release: release}}
 	case history.KindForceRelease:
 		return &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: op.Namespace, Lock: op.Lock}, Reason: "test",
@@ -195,6 +201,9 @@ func noteAnswer(r *users.Request, o *requestOutcome) {
 	case o.kind != history.OutcomeDone:
 	case op.Kind == history.KindRelease:
 		r.Outcome = history.OutcomeReleased
+		for _, l := range o.result.NotHeld {
+			r.NotHeld = append(r.NotHeld, history.HoldRef{Namespace: l.Namespace, Lock: l.Lock})
+		}
 	case op.Kind == history.KindCreate:
 		r.Lease.ID = lease.IDFromBytes(o.result.Lease).String()
 		op.Lease, op.TTL = r.Lease.ID, history.ReliableDuration(0, o.result.ExpiresInMs)
@@ -233,18 +242,21 @@ func toHistoryHolders(l *leasepb.LockView) (holders []history.Holder) {
 }
 
 // checkRelease compares the answer to a release with the reference model.
-func (c *simulatedClient) checkRelease(r *users.Request, called time.Duration) {
-	s, op := c.sim, &r.Operations[0]
+func (c *simulatedClient) checkRelease(r *users.Request, op *history.Operation, called time.Duration) {
+	s, outcome := c.sim, r.OutcomeOf(op)
+	if len(r.Operations) > 1 {
+		s.eventCounts["locks released together: "+string(outcome)]++
+	}
 	k := grantKey{lockName{op.Namespace, op.Lock}, leaseIDOf(op.Lease), uint64(op.Token)}
-	isGone := r.Outcome == history.OutcomeLeaseGone || r.Outcome == history.OutcomeNotHolder
+	isGone := outcome == history.OutcomeLeaseGone || outcome == history.OutcomeNotHolder
 	if s.reference.grantRecord(k).releasedAt > called && !r.IsRepeated && isGone {
-		s.reportViolation("S6: the first release of %v by %s was answered with %s, although it had ended the grant", k.lock, k.lease, r.Outcome)
+		s.reportViolation("S6: the first release of %v by %s was answered with %s, although it had ended the grant", k.lock, k.lease, outcome)
 	}
 	// Other groups release the locks of an ended lease when its Drop arrives (R22), but
 	// clients are told at once that the lease is gone.
-	isDropping := r.Outcome == history.OutcomeLeaseGone && s.reference.leaseLifetime(k.lease).endedAt != 0
-	if (isGone || r.Outcome == history.OutcomeDone) && !isDropping && s.reference.isHeldUnderToken(k.lock, k.lease, k.token) {
-		s.reportViolation("S6: a release of %v by %s was answered with %s, although the lease still holds the lock under token %d", k.lock, k.lease, r.Outcome, k.token)
+	isDropping := outcome == history.OutcomeLeaseGone && s.reference.leaseLifetime(k.lease).endedAt != 0
+	if (isGone || outcome == history.OutcomeReleased) && !isDropping && s.reference.isHeldUnderToken(k.lock, k.lease, k.token) {
+		s.reportViolation("S6: a release of %v by %s was answered with %s, although the lease still holds the lock under token %d", k.lock, k.lease, outcome, k.token)
 	}
 }
 

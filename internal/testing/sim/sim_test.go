@@ -49,6 +49,7 @@ var exercised = []string{
 	"crashes", "crashes that lost unsynced writes", "replica turns during a replay", "fatal", "snapshots taken", "snapshots installed",
 	"transactions begun", "transactions: VERDICT_COMMIT", "transactions: VERDICT_ABORT", "transactions: VERDICT_RESTART",
 	"drop commands", "remote leases without locks", "lease ends acknowledged", "late duplicates", "leases that ended during a transaction",
+	"locks released together: released", "locks released together: not-holder",
 	"changes: CHANGE_DONE", "changes: CHANGE_CANCELLED", "changes refused", "queued changes cancelled", "running changes cancelled",
 	"groups added", "groups removed", "replicas removed",
 	"moves opened", "moves committed", "moves cancelled", "moves thawed", "late duplicates of steps of moves", "stale steps refused",

@@ -94,6 +94,7 @@ type RESTAnswer struct {
 	LastToken       int64           `json:"last_token"`
 	IsValid         bool            `json:"valid"`
 	Released        json.RawMessage `json:"released"` // a list, or true for a single lock
+	NotHeld         []api.LockName  `json:"not_held"`
 	Locks           []api.LockState `json:"locks"`
 	SupersededBy    api.Successor   `json:"superseded_by"`
 }
@@ -162,7 +163,7 @@ func restRequest(r *Request) client.Request {
 		path, body := acquireBody(r, lock+"/acquire")
 		return post(path+"?cancel=true", body)
 	case history.KindRelease:
-		return post(lock+"/release", api.ReleaseRequest{Lease: r.Lease.Secret, Token: uint64(op.Token)})
+		return post(releaseBody(r, lock+"/release"))
 	case history.KindForceRelease:
 		return post(lock+"/force-release", api.ForceReleaseRequest{Reason: "test", Token: uint64(op.Token)})
 	case history.KindVerify:
@@ -208,6 +209,19 @@ func acquireBody(r *Request, single string) (path string, body any) {
 	return "/v1/multilock/acquire", api.MultilockRequest{AcquireOptions: options, Locks: locks}
 }
 
+// releaseBody returns the path and the body of a release. single is the path for one lock.
+func releaseBody(r *Request, single string) (path string, body any) {
+	if len(r.Operations) == 1 {
+		return single, api.ReleaseRequest{Lease: r.Lease.Secret, Token: uint64(r.Operations[0].Token)}
+	}
+	var locks []api.GrantedLock
+	for _, op := range r.Operations {
+		name := api.LockName{Namespace: op.Namespace, Lock: op.Lock}
+		locks = append(locks, api.GrantedLock{LockName: name, Token: uint64(op.Token)})
+	}
+	return "/v1/multilock/release", map[string]any{"lease": r.Lease.Secret, "locks": locks}
+}
+
 func requestedMode(op history.Operation) api.RequestedMode {
 	w := op.Requested
 	if op.Pool != nil {
@@ -226,6 +240,9 @@ func (r *Request) noteSuccess(a *RESTAnswer) {
 		r.noteGrants(a, reliable)
 	case history.KindRelease:
 		r.Outcome = history.OutcomeReleased
+		for _, l := range a.NotHeld {
+			r.NotHeld = append(r.NotHeld, history.HoldRef{Namespace: l.Namespace, Lock: l.Lock})
+		}
 	case history.KindCreate:
 		r.Lease.ID, r.Lease.Secret = a.LeaseID, a.Lease
 		op.Lease, op.TTL = a.LeaseID, reliable

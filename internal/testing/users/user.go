@@ -36,7 +36,7 @@ type Cluster interface {
 // Request is one request of a user.
 type Request struct {
 	// Operations are the request in the history: one operation, or one for each lock of an
-	// acquire.
+	// acquire or a release.
 	Operations []history.Operation
 	Lease      Lease // that the request uses or creates
 	AcquireOptions
@@ -46,6 +46,16 @@ type Request struct {
 	// IsForced marks the revocation of a lease by an operator, who has only its ID. Its locks stay closed for a TTL.
 	IsForced bool
 	Outcome  history.Outcome
+	// NotHeld are the locks that a release of several has not released, although its outcome is OutcomeReleased.
+	NotHeld []history.HoldRef
+}
+
+// OutcomeOf returns the outcome of one of the request's operations.
+func (r *Request) OutcomeOf(op *history.Operation) history.Outcome {
+	if slices.Contains(r.NotHeld, history.HoldRef{Namespace: op.Namespace, Lock: op.Lock}) {
+		return history.OutcomeNotHolder
+	}
+	return r.Outcome
 }
 
 // Lease is a lease as its user knows it. Histories have only its ID.
@@ -152,16 +162,17 @@ const twinID = 1000
 
 // send sends a request and records its operations.
 func (u *User) send(r *Request) {
-	r.NodeNumber = u.Uint64()
+	r.NodeNumber, r.NotHeld = u.Uint64(), nil
 	for i := range r.Operations {
 		r.Operations[i].Client, r.Operations[i].CalledAt = u.ID, int64(u.Now())
 	}
 	u.Send(r)
 	for i := range r.Operations {
 		op := &r.Operations[i]
-		op.ReturnedAt, op.Outcome = int64(u.Now()), r.Outcome
+		op.ReturnedAt, op.Outcome = int64(u.Now()), r.OutcomeOf(op)
 		op.Owner = IdentifyingOwner(op.Owner)
-		mayBeUndone := r.HasTwin || len(r.Operations) > 1 || r.Outcome == history.OutcomeWithdrawn
+		isMultilock := len(r.Operations) > 1 && op.Kind != history.KindRelease
+		mayBeUndone := r.HasTwin || isMultilock || r.Outcome == history.OutcomeWithdrawn
 		if mayBeUndone && isCertain(r.Outcome) && r.Outcome != history.OutcomeGranted {
 			// The request, its twin, or a part of its locks may have been granted and taken back before the
 			// answer.
@@ -180,9 +191,9 @@ func (u *User) sendOne(op history.Operation, l Lease) *Request {
 }
 
 // sendUntilCertain repeats a request until the user knows its effect, but not for ever.
-func (u *User) sendUntilCertain(op history.Operation, r *Request) {
+func (u *User) sendUntilCertain(r *Request, ops ...history.Operation) {
 	for range 5 {
-		r.Operations = []history.Operation{op}
+		r.Operations = slices.Clone(ops)
 		if u.send(r); isCertain(r.Outcome) {
 			return
 		}
@@ -267,7 +278,7 @@ func (u *User) Create(l *Lease) bool {
 
 // Revoke ends a lease.
 func (u *User) Revoke(l Lease) {
-	u.sendUntilCertain(history.Operation{Kind: history.KindRevoke, Lease: l.ID}, &Request{Lease: l})
+	u.sendUntilCertain(&Request{Lease: l}, history.Operation{Kind: history.KindRevoke, Lease: l.ID})
 }
 
 // endByForceLater lets an operator end a lease while its user may still hold locks or wait for them.
@@ -275,7 +286,7 @@ func (u *User) endByForceLater(l Lease) (wait func()) {
 	return u.fork(func(operator *User) {
 		operator.Sleep(operator.Between(0, l.TTL))
 		r := &Request{Lease: l, IsForced: true}
-		operator.sendUntilCertain(history.Operation{Kind: history.KindRevoke, Lease: l.ID}, r)
+		operator.sendUntilCertain(r, history.Operation{Kind: history.KindRevoke, Lease: l.ID})
 	})
 }
 
@@ -407,12 +418,20 @@ func (u *User) acquireMaybeTwice(l Lease, locks []history.Operation) []history.O
 	return held
 }
 
-// Release releases locks one by one.
+// Release releases locks together or one by one.
 func (u *User) Release(l Lease, held []history.Operation) {
+	var releases []history.Operation
 	for _, h := range held {
-		u.sendUntilCertain(history.Operation{
+		releases = append(releases, history.Operation{
 			Kind: history.KindRelease, Namespace: h.Namespace, Lock: h.Lock, Lease: l.ID, Token: h.Token,
-		}, &Request{Lease: l})
+		})
+	}
+	if len(releases) > 1 && u.Chance(0.6) {
+		u.sendUntilCertain(&Request{Lease: l}, releases...)
+		return
+	}
+	for _, release := range releases {
+		u.sendUntilCertain(&Request{Lease: l}, release)
 	}
 }
 
