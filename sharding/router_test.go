@@ -780,3 +780,27 @@ func TestReplacedReplicaDoesNotRouteRequests(t *testing.T) {
 		}
 	}
 }
+
+// A replica that does not campaign is never told that it was removed while its node was down.
+func TestLeaderlessReplicaRoutesRequestsOnlyIfItCampaigns(t *testing.T) {
+	w := newWorld(t)
+	core := w.router.core
+	core.AdoptedTopology.Publish(&routing.Topology{
+		Ring:       ring.New([]ring.GroupWeight{{Group: 1, Weight: 1}}),
+		DataGroups: []*shardpb.Group{{Group: 1, Replicas: []uint64{uint64(here), uint64(there)}}},
+	})
+	both := []consensus.NodeID{here, there}
+	for name, test := range map[string]struct {
+		status   consensus.ReplicaStatus
+		isRemote bool
+	}{
+		"voter":                 {consensus.ReplicaStatus{Voters: both}, false},
+		"voter during a change": {consensus.ReplicaStatus{Voters: both, IsChangingMembers: true}, true},
+		"learner":               {consensus.ReplicaStatus{Voters: both[1:], Learners: both[:1]}, true},
+	} {
+		w.status = test.status
+		if _, isRemote := core.FindGroup(1).(routing.RemoteGroup); isRemote != test.isRemote {
+			t.Errorf("%s: routed by the remote group: %t", name, isRemote)
+		}
+	}
+}

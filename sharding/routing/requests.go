@@ -220,17 +220,23 @@ func (c *Requests) Send(from consensus.GroupID, e *LeaderRequest, within time.Du
 }
 
 // FindGroup returns the view of a group: this node's replica, or a RemoteGroup if there is
-// none or one that is no member and so does not know the leader. It returns nil if this node
-// does not know the group.
+// none or one that may never learn of the leader. It returns nil if this node does not know the group.
 func (c *Requests) FindGroup(id consensus.GroupID) GroupView {
 	here := c.LocalReplica(id)
-	if here != nil && (id == SystemGroup || IsMember(c.Self, here.Status())) {
+	if here != nil && (id == SystemGroup || followsLeader(c.Self, here.Status())) {
 		return here
 	}
 	if t := c.Topology(); t != nil && t.Group(id) != nil {
 		return RemoteGroup{requests: c, id: id}
 	}
 	return here
+}
+
+// followsLeader reports whether a replica knows the leader of its group, or will learn of it. One that was removed while
+// its node was down hears so only if it campaigns. A learner never does, and a voter may not during a change.
+func followsLeader(self consensus.NodeID, st consensus.ReplicaStatus) bool {
+	campaigns := slices.Contains(st.Voters, self) && !st.IsChangingMembers
+	return IsMember(self, st) && (st.Leader != 0 || campaigns)
 }
 
 // IsMember reports whether a node's replica takes part in its group, as far as it knows. A new
