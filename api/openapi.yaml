@@ -530,6 +530,7 @@ paths:
         "200":
           description: All locks are held.
           headers:
+            Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}
             Lockd-Lease: {$ref: "#/components/headers/LockdLease"}
           content: {application/json: {schema: {$ref: "#/components/schemas/MultilockGrant"}}}
         "204": {$ref: "#/components/responses/Withdrawn"}
@@ -557,6 +558,7 @@ paths:
       responses:
         "200":
           description: What was released, and what was not held.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
           content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRelease"}}}
         "400": {$ref: "#/components/responses/InvalidRequest"}
         "401": {$ref: "#/components/responses/Unauthenticated"}

@@ -106,3 +106,20 @@ func TestMultilockRelease(t *testing.T) {
 	n.ask("POST", multiRelease, `{`+lease+`,"locks":[{"namespace":"jobs","lock":"a"},{"namespace":"jobs","lock":"a"}]}`).wantInvalid("locks[1]")
 	n.ask("POST", multiRelease, `{`+lease+`,"locks":[{"namespace":"jobs","lock":"a","mode":"shared"}]}`).wantInvalid("locks[0].mode")
 }
+
+// A transaction is coordinated by the home of its lease, which is the first namespace only for a new one.
+func TestMultilockNamesTheLeaderOfItsFirstNamespace(t *testing.T) {
+	n := prepare(t, hintingService{new(fakeService)})
+	locks := `"locks":[{"namespace":"jobs","lock":"a"},{"namespace":"files","lock":"b"}]`
+	lease := `"lease":"` + fakeLeaseSecret + `",`
+	for _, c := range []struct{ route, body, want string }{
+		{"acquire", locks, "http://jobs"},
+		{"acquire", lease + locks, ""},
+		{"release", lease + locks, "http://jobs"},
+	} {
+		a := n.call("POST", "/v1/multilock/"+c.route, "{"+c.body+"}")
+		if got := a.header.Get("Lockd-Leader"); got != c.want {
+			t.Errorf("%s %s: got %q, want %q", c.route, c.body, got, c.want)
+		}
+	}
+}
