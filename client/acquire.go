@@ -54,6 +54,8 @@ type acquisition struct {
 	plan       waitPlan
 	doubt      func() *undo // is set if a batch may have granted the lock; starts the undo, once
 
+	wasHeldInBatch bool // a batch has refused the call with lock_held
+
 	requestCtx     context.Context // of the requests: it outlives the caller's
 	cancelRequests context.CancelFunc
 	answers        chan acquireAnswer
@@ -272,13 +274,13 @@ func (a *acquisition) run() (*Lock, error) {
 // handleAnswer returns the Lock or the error that ends the acquisition, or neither.
 func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	now := a.client.clock()
-	a.noteContention(answer, now)
 	err := answer.err
 	if err == nil {
 		if len(a.superseded) > 0 {
 			return nil, a.giveUp(<-a.superseded)
 		}
-		if l := a.newLock(answer.grant, answer.sentAt, now, false); l != nil {
+		isBatched := a.noteOrdinaryGrant(answer.grant)
+		if l := a.newLock(answer.grant, answer.sentAt, now, isBatched); l != nil {
 			a.avoidOvertakenNodes(answer, now)
 			return l, nil
 		}

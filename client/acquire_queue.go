@@ -33,7 +33,7 @@ func (a *acquisition) attemptInTurn(plan waitPlan) (*Lock, error) {
 	if !isCrowded {
 		return a.attempt(plan)
 	}
-	if !c.batcher.isContended(a.names[0], c.clock()) {
+	if !a.wasHeldInBatch && !c.contention.isContended(a.names[0]) {
 		if l, err := a.attempt(waitPlan{end: plan.end}); !errors.Is(err, ErrHeld) || a.callerCtx.Err() != nil {
 			return l, err
 		}

@@ -34,7 +34,7 @@ func (a *acquisition) isAloneWithHold() bool { return a.client.batcher.callsWith
 // tryInBatch returns the Lock, or the error that ends the acquisition, or neither if the ordinary route has to decide.
 // It sets a.doubt if that route may meet a grant of the batch.
 func (a *acquisition) tryInBatch(now time.Duration) (*Lock, error) {
-	if !a.isBatchable() || a.isAloneWithHold() {
+	if !a.isBatchable() || a.isAloneWithHold() || a.client.contention.isContended(a.names[0]) {
 		return nil, nil
 	}
 	batcher, want := a.client.batcher, a.wants[0]
@@ -51,6 +51,7 @@ func (a *acquisition) tryInBatch(now time.Duration) (*Lock, error) {
 		release := a.releaseLateGrant(call)
 		a.doubt = func() *undo { return release }
 	case call.isGranted():
+		a.client.contention.noteGrantInBatch(a.names[0])
 		grant := api.Grant{Lease: result.Lease, Token: result.Token, Slots: result.Slots}
 		grant.ExpiresInMillis = result.ExpiresInMillis
 		// The process may have stood still since the response arrived, so the clock is read again.
@@ -62,7 +63,8 @@ func (a *acquisition) tryInBatch(now time.Duration) (*Lock, error) {
 			a.doubt = failedUndo
 		}
 	case result.Code == api.LockHeld:
-		batcher.noteContention(a.names[0], call.answeredAt)
+		a.client.contention.noteRefusalInBatch(a.names[0], len(call.batch.calls))
+		a.wasHeldInBatch = true
 	default:
 		a.doubt = call.doubt()
 	}
@@ -141,12 +143,16 @@ func (c *Client) releaseUnusedGrant(call *batchCall, grant *api.BatchResult, tim
 	return err == nil || errors.Is(err, ErrLost) || errors.Is(err, errReleaseInDoubt)
 }
 
-// noteContention keeps the lock out of batches for as long as ordinary requests find it held.
-func (a *acquisition) noteContention(answer acquireAnswer, now time.Duration) {
-	wasHeld := errors.Is(answer.err, ErrHeld) || answer.err == nil && answer.grant.WaitedMillis > 0
-	if wasHeld && a.isBatchable() {
-		a.client.batcher.noteContention(a.names[0], now)
+// noteOrdinaryGrant updates the client's contention, and reports whether the grant is to be released in a batch. A
+// contended lock probably has waiters, for whom a request of its own is faster.
+func (a *acquisition) noteOrdinaryGrant(grant *api.Grant) (isBatched bool) {
+	if a.wasHeldInBatch {
+		return !a.client.contention.isContended(a.names[0])
 	}
+	if grant.WaitedMillis == 0 && a.isBatchable() {
+		a.client.contention.noteGrantWithoutWait(a.names[0])
+	}
+	return false
 }
 
 // heldLock names one grant.

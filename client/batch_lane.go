@@ -287,7 +287,7 @@ func (b *batcher) deliver(sent *batch, response *batchResponse) (open *api.Batch
 			continue
 		}
 		call.result, call.hasResult = *result, true
-		call.validFrom, call.answeredAt = response.sentAt, response.answeredAt
+		call.validFrom = response.sentAt
 		if result.Lease != "" && result.ExpiresInMillis == 0 {
 			// The node has not reported what is left of the TTL, which cannot have begun before the first send.
 			call.validFrom, call.result.ExpiresInMillis = sent.firstSentAt, b.client.initialTTL().Milliseconds()

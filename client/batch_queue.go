@@ -26,8 +26,6 @@ const (
 	maxKnownGroups     = 1 << 12
 	// maxUnknownNamespaces is how many namespaces of unknown groups have queues, and thus lanes, at the same time.
 	maxUnknownNamespaces = 64
-	// maxContendedLocks bounds the locks that a client remembers as contended.
-	maxContendedLocks = 1 << 12
 	// maxBatchNameBytes bounds the names in a batch, so that its body stays small.
 	maxBatchNameBytes = 32 << 10
 	// maxSenders bounds the batches that a queue has in flight.
@@ -35,8 +33,6 @@ const (
 	// maxYieldTime bounds for how long a sender lets other goroutines run, because a turn can be long in a busy program.
 	maxYieldTime = time.Millisecond
 
-	// contentionPause is how long a lock is not tried in a batch after a call has found it held.
-	contentionPause = time.Second
 	// failedBatchPause is how long a group gets no batch after one that achieved nothing.
 	failedBatchPause = time.Second
 	// refusedBatchPause is how long a client sends no batch after a node or proxy has refused the route.
@@ -62,8 +58,7 @@ type batcher struct {
 	// unlocated has the calls of the unknown namespaces beyond maxUnknownNamespaces, until a node has named their
 	// groups. Its sender is batcher.locate.
 	unlocated   *batchQueue
-	idleLanes   []*lane                        // the last one is used next, so that the records of spare ones expire
-	contended   map[api.LockName]time.Duration // until when
+	idleLanes   []*lane // the last one is used next, so that the records of spare ones expire
 	pausedUntil time.Duration
 }
 
@@ -91,11 +86,10 @@ type batchCall struct {
 
 	// The caller may read these fields once events is closed.
 
-	result     api.BatchResult
-	hasResult  bool          // the result is final
-	isInDoubt  bool          // there is no result, but the operation may have been applied
-	validFrom  time.Duration // for the validity of a grant
-	answeredAt time.Duration
+	result    api.BatchResult
+	hasResult bool          // the result is final
+	isInDoubt bool          // there is no result, but the operation may have been applied
+	validFrom time.Duration // for the validity of a grant
 }
 
 func newBatcher(c *Client) *batcher {
@@ -105,7 +99,6 @@ func newBatcher(c *Client) *batcher {
 		byGroup:     make(map[uint64]*batchQueue),
 		unknown:     make(map[string]*batchQueue),
 		unlocated:   &batchQueue{},
-		contended:   make(map[api.LockName]time.Duration),
 	}
 }
 
@@ -114,8 +107,7 @@ func (b *batcher) submit(ctx context.Context, now time.Duration, operation api.B
 	call := &batchCall{operation: operation, ctx: ctx, events: make(chan struct{}, 1)}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	isContended := operation.Op == api.BatchAcquire && now < b.contended[operation.LockName]
-	if isContended || !b.enqueue(call, now) {
+	if !b.enqueue(call, now) {
 		return nil
 	}
 	return call
@@ -301,23 +293,6 @@ func (b *batcher) noteSilence(call *batchCall, now time.Duration) {
 			sent.cancelFirst()
 		}
 	}
-}
-
-// noteContention keeps the acquires of a lock out of batches for a while. There they would be refused, and join the
-// lock's queue one round trip later.
-func (b *batcher) noteContention(name api.LockName, now time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.contended) >= maxContendedLocks {
-		clear(b.contended)
-	}
-	b.contended[name] = now + contentionPause
-}
-
-func (b *batcher) isContended(name api.LockName, now time.Duration) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return now < b.contended[name]
 }
 
 // noteGroup records the group that a result has named for a namespace of the queue from. b.mu is held.

@@ -111,10 +111,9 @@ func TestBatcherForgetsBeyondItsBounds(t *testing.T) {
 	b := New("a").batcher
 	for i := range 2 * maxKnownNamespaces {
 		b.noteGroup(&batchQueue{}, fmt.Sprint(i), 1)
-		b.noteContention(api.LockName{Lock: fmt.Sprint(i)}, 0)
 	}
-	if len(b.byNamespace) != maxKnownNamespaces || len(b.contended) > maxContendedLocks {
-		t.Errorf("%d namespaces and %d contended locks", len(b.byNamespace), len(b.contended))
+	if len(b.byNamespace) != maxKnownNamespaces {
+		t.Errorf("%d namespaces", len(b.byNamespace))
 	}
 	for group := range uint64(2 * maxKnownGroups) {
 		b.noteGroup(&batchQueue{}, "a", group)
@@ -154,37 +153,6 @@ func TestHintSurvivesAClusterWithoutBatches(t *testing.T) {
 		f.forgetRequests()
 		cycle(t, c, "a/x")
 		f.wantRequests("batch@hint acquire@hint release@hint")
-	})
-}
-
-func TestContendedLockIsNotTriedInBatches(t *testing.T) {
-	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
-		f.give("a/x", "rival")
-		for range 3 { // each refusal renews the pause
-			_, err := c.TryLock(t.Context(), Exclusive("a/x"))
-			if !errors.Is(err, ErrHeld) || !strings.Contains(err.Error(), "alice") {
-				t.Fatalf("got %v, want the holder", err)
-			}
-			time.Sleep(contentionPause * 2 / 3)
-		}
-		cycle(t, c, "a/other")
-		f.wantRequests("batch@a acquire@a acquire@a acquire@a batch@a batch@a")
-
-		f.give("a/x", "")
-		f.answer = func(r *fakeRequest) any {
-			response := f.respond(r)
-			if grant, ok := response.(*api.Grant); ok {
-				grant.WaitedMillis = 1
-			}
-			return response
-		}
-		for range 2 { // so does each grant that has waited
-			cycle(t, c, "a/x")
-			time.Sleep(contentionPause * 2 / 3)
-		}
-		time.Sleep(contentionPause / 2)
-		cycle(t, c, "a/x")
-		f.wantRequests("acquire@a release@a acquire@a release@a batch@a batch@a")
 	})
 }
 

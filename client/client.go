@@ -117,6 +117,7 @@ type Client struct {
 	cleanups   backgroundCalls // requests that outlive the call that began them
 	probes     backgroundCalls // of leader hints
 
+	contention        contention
 	crowd             *crowd
 	supersedeLines    supersedeLines
 	shuffleOnce       sync.Once

@@ -26,8 +26,7 @@ type Lock struct {
 
 	// isExclusive tells that none of the locks can have other holders.
 	isExclusive bool
-	// isBatched is set if a batch has granted the lock. Only then is it released in one: others are likely to have
-	// waiters, for whom a request of its own is faster.
+	// isBatched is set if the lock is to be released in a batch.
 	isBatched bool
 
 	ttl    time.Duration
