@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/http"
-	"net/http/httptrace"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -162,10 +161,8 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 	if !c.nodes.isNamed(node) {
 		timeout = hintTimeout
 	}
-	var connections atomic.Int32
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
 	body := api.BatchResults{Results: make([]api.BatchResult, 0, len(calls))}
-	sentAt, err := c.sendTo(httptrace.WithClientTrace(ctx, trace), node, request, timeout, &body)
+	sentAt, wasResent, err := c.sendTraced(ctx, node, request, timeout, &body)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		err = &nodeError{node, errSilentNode} // the callers that still wait were not cancelled
@@ -173,8 +170,7 @@ func (c *Client) sendBatchTo(ctx context.Context, node string, request *Request,
 		err = &Error{api.Problem{Status: http.StatusOK, Detail: "the response is not that of the batch"}}
 	}
 	return batchResponse{
-		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(),
-		wasResent: connections.Load() > 1,
+		results: body.Results, err: err, node: node, sentAt: sentAt, answeredAt: c.clock(), wasResent: wasResent,
 	}
 }
 

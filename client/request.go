@@ -176,8 +176,10 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 		return resp, err
 	}
 	c.warnOfSecondCluster(baseURL(addr), resp.Header.Get(clusterHeader))
-	if expiry, err := time.Parse(time.RFC3339, resp.Header.Get("Lockd-Token-Expires")); err == nil && c.ObserveTokenExpiry != nil {
-		c.ObserveTokenExpiry(expiry)
+	if c.ObserveTokenExpiry != nil {
+		if expiry, err := time.Parse(time.RFC3339, resp.Header.Get("Lockd-Token-Expires")); err == nil {
+			c.ObserveTokenExpiry(expiry)
+		}
 	}
 	return resp, failure
 }
@@ -241,7 +243,17 @@ var errSilentNode = errors.New("no answer in time")
 
 // sendTo sends a request to a node and decodes a success into answer. It returns when
 // the request was sent, on the client's clock. An answer other than success is an *Error.
-func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout time.Duration, answer any) (sentAt time.Duration, err error) {
+func (c *Client) sendTo(
+	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
+) (sentAt time.Duration, err error) {
+	sentAt, _, err = c.sendTraced(ctx, node, r, timeout, answer)
+	return sentAt, err
+}
+
+// sendTraced is sendTo, and also reports whether the HTTP client has sent the request more than once.
+func (c *Client) sendTraced(
+	ctx context.Context, node string, r *Request, timeout time.Duration, answer any,
+) (sentAt time.Duration, wasResent bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	// An HTTP client repeats a request by itself if an old connection breaks. So the error
@@ -257,12 +269,12 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 	c.refreshNames(lookupInterval)
 	sentAt = c.clock()
 	status, err := c.exchange(ctx, node, r, answer)
-	now := c.clock()
+	now, wasResent := c.clock(), connections.Load() > 1
 	failed, isNetworkError := errors.AsType[*net.OpError](err)
 	foreign, _ := errors.AsType[foreignError](err)
 	switch {
 	case isNetworkError && failed.Op == "dial" && connections.Load() == 0,
-		foreign.isRefusal && connections.Load() <= 1,
+		foreign.isRefusal && !wasResent,
 		isCertificateError(err) && !usedOldConn.Load():
 		err = unsentError{err}
 	case errors.Is(err, context.DeadlineExceeded):
@@ -283,13 +295,13 @@ func (c *Client) sendTo(ctx context.Context, node string, r *Request, timeout ti
 		})
 	}
 	if err == nil || !isRetryable(err) {
-		return sentAt, err
+		return sentAt, wasResent, err
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		c.nodes.noteFailure(now, node, isUnusable)
 		c.refreshNames(minLookupInterval)
 	}
-	return sentAt, &nodeError{node, err}
+	return sentAt, wasResent, &nodeError{node, err}
 }
 
 func (r *Request) publicPath() string {
