@@ -26,13 +26,14 @@ func TestSubscriptionDecodesFewEventsAtATime(t *testing.T) {
 // The events that were dropped are all of other namespaces.
 func TestIdleSubscriptionLosesNothingToABusyNamespace(t *testing.T) {
 	const last = 5000
+	allRanges := []*leasepb.HashRange{{Last: math.MaxUint64}}
 	for name, tt := range map[string]struct {
 		meanwhile func(*eventFeed)
 		wantLost  bool
 	}{
 		"nothing else": {func(*eventFeed) {}, false},
 		"a snapshot":   {func(f *eventFeed) { f.resetToIndex(last + 1) }, true},
-		"a move":       {func(f *eventFeed) { f.noteMovedRanges([]*leasepb.HashRange{{Last: math.MaxUint64}}, last+1) }, true},
+		"a move":       {func(f *eventFeed) { f.noteMovedRanges(allRanges, last+1) }, true},
 		"its event is dropped": {func(f *eventFeed) {
 			for i := range uint64(last) {
 				f.recordEvent(0, event(last+2+i, "busy", "l"))
