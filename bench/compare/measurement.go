@@ -219,7 +219,9 @@ func (r *measurementResult) measureServer(
 		s.addrs = etcdLeaderFirst(h, s)
 		defer compactEtcd(ctx, h, s)
 	}
-	_, isLockWorkload := findLockWorkload(m.workload)
+	_, hasWorkers := findLockWorkload(m.workload)
+	// Capped nodes need warm connections most: the TLS handshakes of a cold start can overload them for a whole round.
+	hasWorkers = hasWorkers || m.workload == scaleWorkload
 	switch {
 	case m.workload == idleWorkload:
 		report, err := load.MeasurePairs(ctx, o.loadConfig(m, s), nil)
@@ -230,7 +232,7 @@ func (r *measurementResult) measureServer(
 	case m.workload == memoryWorkload:
 		reports, r.memory = measureMemory(ctx, h, o, m, s)
 		return reports
-	case s.name == etcdName, s.name == redisName, isLockWorkload && !o.minimalClient:
+	case s.name == etcdName, s.name == redisName, hasWorkers && !o.minimalClient:
 		report, entries := measureWorkers(ctx, h, o, m, s, o.loadConfig(m, s))
 		if entries > 0 {
 			r.entries[s.name] = append(r.entries[s.name], entries)

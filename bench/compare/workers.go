@@ -45,7 +45,7 @@ func measureWorkers(
 		}
 	}
 	w, _ := findLockWorkload(config.Workload)
-	r := &workerRound{server: s, runner: newPairRunner(w, workloadNamespaces(h, o, m, s, w)), python: o.python}
+	r := &workerRound{server: s, runner: newPairRunner(w, workloadNamespaces(h, config, s, w)), python: o.python}
 	lockers, err := r.connect(ctx, m.clients)
 	check(err)
 	check(r.warmUp(ctx, lockers))
@@ -55,7 +55,7 @@ func measureWorkers(
 	if countsEntries {
 		entriesBefore = appliedEntries(h, s)
 	}
-	if s.isProfiled && m.stage() == commonStage {
+	if s.isProfiled && m.stage() != failoverStage {
 		defer profileOwnProcess(h, profilePrefix(o, m, s))()
 		defer profileNodes(h, s, profilePrefix(o, m, s))()
 	}
@@ -69,8 +69,8 @@ func measureWorkers(
 }
 
 // workloadNamespaces returns the namespaces of a round. For etcd and Redis, they are only prefixes of keys.
-func workloadNamespaces(h *harness, o options, m measurement, s measuredServer, w lockWorkload) (namespaces []string) {
-	count := cmp.Or(o.namespaces, m.clients)
+func workloadNamespaces(h *harness, c load.Config, s measuredServer, w lockWorkload) (namespaces []string) {
+	count := cmp.Or(c.NamespaceCount, c.ClientCount)
 	if w.collides() || w.locksPerPair > 1 {
 		if s.cluster != nil {
 			return namespacesAcrossGroups(h, s, spreadNamespaces)
@@ -116,15 +116,12 @@ func (r *workerRound) connect(ctx context.Context, workers int) (lockers []locke
 }
 
 // warmUp opens the connections. A client of lockd learns the leader of a namespace from its first response, and
-// connects to it with a later request, so a separate client visits each of its namespaces twice.
+// connects to it with a later request, so each namespace is visited twice.
 func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
 	var workers errgroup.Group
 	workers.SetLimit(maxParallelWarmUps)
 	for worker, lock := range lockers {
-		visits := r.runner.namespacesOf(worker)
-		if r.server.cluster == nil || !r.runner.isSeparate {
-			visits = visits[:1]
-		}
+		visits := r.warmUpNamespaces(worker)
 		workers.Go(func() error {
 			for _, namespace := range slices.Concat(visits, visits) {
 				if err := lockAndRelease(ctx, lock, []string{fmt.Sprint(namespace, "/warm", worker)}); err != nil {
@@ -135,6 +132,22 @@ func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
 		})
 	}
 	return workers.Wait()
+}
+
+// warmUpNamespaces returns the namespaces that a worker visits before the round.
+func (r *workerRound) warmUpNamespaces(worker int) []string {
+	all := r.runner.namespaces
+	switch {
+	case r.runner.isSeparate && r.server.cluster != nil:
+		return r.runner.namespacesOf(worker)
+	case r.runner.isSeparate: // etcd and Redis need only one connection
+		return all[:1]
+	case worker == 0 && r.runner.locksPerPair > 1: // it may be the only worker
+		return r.runner.namespacesOf(worker)
+	case worker < len(all): // the workers of a shared client divide the namespaces
+		return all[worker : worker+1]
+	}
+	return nil
 }
 
 // measure runs the workers. It returns the first error of any pair, also of one outside the measured time.
