@@ -16,8 +16,6 @@ const (
 	// maxIdleConns is for many goroutines that take locks: each of them needs a
 	// connection while it waits.
 	maxIdleConns = 100
-	// idleConnTimeout is shorter than the idle timeout of a node.
-	idleConnTimeout = time.Minute
 )
 
 // connectionPool names the connections that a request may use.
@@ -102,7 +100,7 @@ func newHTTPClient(config *tls.Config, ip string) *http.Client {
 		TLSClientConfig:     config, // with it, the transport leaves HTTP/2 out: see closeIdleConnections
 		MaxIdleConns:        maxIdleConns,
 		MaxIdleConnsPerHost: maxIdleConns,
-		IdleConnTimeout:     idleConnTimeout,
+		IdleConnTimeout:     time.Minute, // less than that of a node
 	}
 	if ip != "" {
 		transport.Proxy = nil // names behind a proxy are not resolved
@@ -114,7 +112,7 @@ func newHTTPClient(config *tls.Config, ip string) *http.Client {
 			return dialer.DialContext(ctx, network, net.JoinHostPort(ip, port))
 		}
 	}
-	return &http.Client{Transport: &directTransport{standard: transport}, CheckRedirect: refuseRedirect}
+	return &http.Client{Transport: transport, CheckRedirect: refuseRedirect}
 }
 
 // refuseRedirect is for http.Client.CheckRedirect. No node redirects. A redirected request
