@@ -53,13 +53,13 @@ func (c *simulatedClient) Send(r *users.Request) {
 		s.eventCounts["lease ends acknowledged"]++
 	}
 	noteAnswer(r, &o)
+	if o.kind == history.OutcomeLeaseGone || len(r.NotHeld) > 0 {
+		s.noteLeaseEndInParts(r)
+	}
 	if op.Kind == history.KindRelease {
 		for i := range r.Operations {
 			c.checkRelease(r, &r.Operations[i], called)
 		}
-	}
-	if o.kind == history.OutcomeLeaseGone {
-		s.noteLeaseEndInParts(r)
 	}
 	for i := range r.Operations {
 		if op := &r.Operations[i]; op.TTL > 0 {

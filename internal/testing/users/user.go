@@ -52,10 +52,13 @@ type Request struct {
 
 // OutcomeOf returns the outcome of one of the request's operations.
 func (r *Request) OutcomeOf(op *history.Operation) history.Outcome {
-	if slices.Contains(r.NotHeld, history.HoldRef{Namespace: op.Namespace, Lock: op.Lock}) {
-		return history.OutcomeNotHolder
+	switch {
+	case !slices.Contains(r.NotHeld, history.HoldRef{Namespace: op.Namespace, Lock: op.Lock}):
+		return r.Outcome
+	case op.Answer.IsInParts:
+		return history.OutcomeLeaseGone // the exception of S6: a later entry releases the lock of the ended lease
 	}
-	return r.Outcome
+	return history.OutcomeNotHolder
 }
 
 // Lease is a lease as its user knows it. Histories have only its ID.
