@@ -4,8 +4,8 @@
 //	go run -C bench/compare . --etcd PATH
 //
 // The command builds lockd and starts the servers with data in a temporary directory. It measures them in turn, in
-// several rounds, and prints the medians. The servers that are not measured are idle. Below the page's part, it checks
-// the results against the goals in performance_goals.go, which are for developers only.
+// several rounds, and prints the medians. The servers that are not measured are idle. With --goals, it also checks the
+// results against performance_goals.go, which is for developers.
 package main
 
 import (
@@ -14,11 +14,13 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -29,7 +31,7 @@ type options struct {
 	nodes, rounds, namespaces        int
 	duration, warmup, memoryDuration time.Duration
 	onlyMeasurements                 string
-	minimalClient, isOpen            bool
+	minimalClient, isOpen, showGoals bool
 	workDir, profileDir              string
 	lockd, baseline, etcd, redis     string // paths of binaries
 	python                           string
@@ -44,7 +46,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	o := parseFlags()
-	h := &harness{workDir: o.workDir}
+	h := &harness{workDir: o.workDir, interrupted: ctx.Done()}
 	h.check(o.validate())
 	compareServers(ctx, h, o)
 	h.cleanUp(0)
@@ -64,6 +66,7 @@ func parseFlags() (o options) {
 	flag.BoolVar(&o.minimalClient, "minimal-client", false,
 		"measure the servers alone: a minimal HTTP client, a no-op server, multi-locks and cluster sizes")
 	flag.BoolVar(&o.isOpen, "open", false, "measure all servers without TLS, tokens and passwords")
+	flag.BoolVar(&o.showGoals, "goals", false, "also compare the results with the developers' goals")
 	flag.StringVar(&o.workDir, "dir", "", "`directory` for data; default: a temporary one, removed at the end")
 	flag.StringVar(&o.profileDir, "profiles", "", "`directory` for CPU profiles of lockd's nodes and client")
 	flag.StringVar(&o.lockd, "lockd", "", "`path` of the binary of the measured nodes; default: built from this tree")
@@ -109,9 +112,29 @@ func (o options) validate() error {
 	return nil
 }
 
+// writeVersions names the other programs of the comparison, and fails if one of them does not run.
+func (o options) writeVersions(out io.Writer) error {
+	programs := []struct{ flag, path string }{{"etcd", o.etcd}, {"redis", o.redis}, {"python", o.python}}
+	for _, p := range programs {
+		version := "not measured; name its binary with --" + p.flag
+		if p.path != "" {
+			output, err := exec.Command(p.path, "--version").Output()
+			if err != nil {
+				return fmt.Errorf("--%s: %w", p.flag, err)
+			}
+			version, _, _ = strings.Cut(string(output), "\n")
+		}
+		if _, err := fmt.Fprintf(out, "%s: %s\n", p.flag, version); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func compareServers(ctx context.Context, h *harness, o options) {
 	selected, err := selectMeasurements(o)
 	h.check(err)
+	h.check(o.writeVersions(os.Stderr))
 	if h.workDir == "" {
 		h.workDir = h.TempDir()
 		h.Cleanup(func() { os.RemoveAll(h.workDir) })

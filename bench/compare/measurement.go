@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -155,7 +156,9 @@ func (o options) checkWorkload(workload string) error {
 	case hasStage || slices.Contains(load.Workloads(), workload):
 		return nil
 	case !isLockWorkload:
-		return fmt.Errorf("%q is no workload", workload)
+		names := slices.Concat(slices.Collect(maps.Keys(lockWorkloads)), slices.Collect(maps.Keys(stageOfWorkload)))
+		names = slices.Compact(slices.Sorted(slices.Values(append(names, load.Workloads()...))))
+		return fmt.Errorf("%q is no workload; choose from %s", workload, strings.Join(names, ", "))
 	case o.minimalClient:
 		return fmt.Errorf("%q cannot run with --minimal-client", workload)
 	case o.lacksPython(workload):

@@ -88,3 +88,11 @@ func TestSelection(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherProgramsAreCheckedFirst(t *testing.T) {
+	var out strings.Builder
+	err := options{redis: "/nonexistent/redis-server"}.writeVersions(&out)
+	if err == nil || !strings.Contains(err.Error(), "--redis") || !strings.Contains(out.String(), "etcd: not measured") {
+		t.Errorf("got %q and %v", out.String(), err)
+	}
+}

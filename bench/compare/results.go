@@ -45,7 +45,7 @@ const (
 	pageEnd   = "<!-- /compare -->\n"
 )
 
-// writeReport writes the part for the page, then the details of memory and scale, and then the goals.
+// writeReport writes the part for the page, then the details of memory and scale, and then any goals.
 func writeReport(out io.Writer, o options, todo []measurement, results []measurementResult) error {
 	var table strings.Builder
 	if err := writeResults(&table, todo, results); err != nil {
@@ -65,6 +65,9 @@ func writeReport(out io.Writer, o options, todo []measurement, results []measure
 		if err != nil {
 			return err
 		}
+	}
+	if !o.showGoals {
+		return nil
 	}
 	return writeGoals(out, goalsFor(o.minimalClient), todo, results)
 }

@@ -27,7 +27,7 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 		resultOf(map[string][][]*load.Report{lockdName: {{acquires(500, 1.5)}}}),
 	}
 	var out strings.Builder
-	if err := writeReport(&out, options{minimalClient: true}, todo, results); err != nil {
+	if err := writeReport(&out, options{minimalClient: true, showGoals: true}, todo, results); err != nil {
 		t.Fatal(err)
 	}
 	forPage, after := splitAtMarkers(t, out.String())

@@ -75,9 +75,10 @@ func startNoop(h *harness, o options) measuredServer {
 // harness implements proc.T, so that this command starts its nodes as the tests do. As in a test,
 // only the main goroutine may report a fatal error, which cleans up and ends the command.
 type harness struct {
-	workDir  string
-	failed   bool
-	cleanups []func()
+	workDir     string
+	interrupted <-chan struct{} // closed by Ctrl-C
+	failed      bool
+	cleanups    []func()
 }
 
 // cleanUp runs the cleanups in reverse order, until only the first kept ones are left.
@@ -132,9 +133,18 @@ func (h *harness) Cleanup(f func())               { h.cleanups = append(h.cleanu
 func (h *harness) Logf(format string, a ...any)   { fmt.Fprintf(os.Stderr, format+"\n", a...) }
 func (h *harness) Errorf(format string, a ...any) { h.failed = true; h.Logf(format, a...) }
 func (h *harness) Fatal(a ...any)                 { h.Fatalf("%s", fmt.Sprint(a...)) }
+
+// Fatalf prints its message last, because the cleanups of a failed run print the logs of the nodes.
 func (h *harness) Fatalf(format string, a ...any) {
-	h.Errorf("compare: "+format, a...)
+	message := fmt.Sprintf(format, a...)
+	select {
+	case <-h.interrupted:
+		message = "interrupted"
+	default:
+		h.failed = true
+	}
 	h.cleanUp(0)
+	h.Logf("compare: %s", message)
 	os.Exit(1)
 }
 
