@@ -104,7 +104,10 @@ func newCommand(r *users.Request) *leasepb.Command {
 			ref := &leasepb.ReleaseRef{Namespace: op.Namespace, Lock: op.Lock, Token: uint64(op.Token)}
 			release.Locks = append(release.Locks, ref)
 		}
-		return &leasepb.Command{Op: &leasepb.Command_Release{Release: release}}
+		if release.Multi {
+			release.Namespace = op.Namespace
+		}
+		return &leasepb.Command{Key: idempotencyKeyOf(r), Op: &leasepb.Command_Release{Release: release}}
 	case history.KindForceRelease:
 		return &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: op.Namespace, Lock: op.Lock}, Reason: "test",
@@ -127,13 +130,18 @@ func newAcquireCommand(r *users.Request) *leasepb.Command {
 			Slots: op.WantsSlots, Pool: op.Pool,
 		})
 	}
-	cmd := &leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: a}}
-	if r.IdempotencyKey != "" {
-		cmd.Key = &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
-		copy(cmd.Key.Hash, r.IdempotencyKey)
-		copy(cmd.Key.BodyHash, r.IdempotencyKey)
+	return &leasepb.Command{Key: idempotencyKeyOf(r), Op: &leasepb.Command_Acquire{Acquire: a}}
+}
+
+// idempotencyKeyOf returns nil for a request without a key.
+func idempotencyKeyOf(r *users.Request) *leasepb.IdempotencyKey {
+	if r.IdempotencyKey == "" {
+		return nil
 	}
-	return cmd
+	key := &leasepb.IdempotencyKey{Hash: make([]byte, 16), BodyHash: make([]byte, 16)}
+	copy(key.Hash, r.IdempotencyKey)
+	copy(key.BodyHash, r.IdempotencyKey)
+	return key
 }
 
 // sendAcquire sends an acquire, and lets the reference model follow it.

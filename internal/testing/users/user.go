@@ -430,7 +430,14 @@ func (u *User) Release(l Lease, held []history.Operation) {
 		})
 	}
 	if len(releases) > 1 && u.Chance(0.6) {
-		u.sendUntilCertain(&Request{Lease: l}, releases...)
+		r := &Request{Lease: l}
+		if u.Chance(0.7) {
+			r.IdempotencyKey = u.NewOwner()
+		}
+		for i := range releases {
+			releases[i].IdempotencyKey = r.IdempotencyKey
+		}
+		u.sendUntilCertain(r, releases...)
 		return
 	}
 	for _, release := range releases {
