@@ -22,7 +22,7 @@ func needsSteps(t *Topology, cmd *leasepb.Command) bool {
 
 func namesAllTokens(release *leasepb.Release) bool {
 	lacksToken := func(r *leasepb.ReleaseRef) bool { return r.Token == 0 }
-	return len(release.Locks) > 0 && !slices.ContainsFunc(release.Locks, lacksToken)
+	return len(release.GetLocks()) > 0 && !slices.ContainsFunc(release.Locks, lacksToken)
 }
 
 // keyedRelease is the job of a release in steps, which lease/release_steps.go describes. It sends BEGIN to the home

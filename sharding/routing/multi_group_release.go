@@ -66,10 +66,15 @@ func (j *multiGroupRelease) planRelease(ref *leasepb.ReleaseRef) {
 	if group == j.homeGroup() {
 		at = 0
 	}
-	j.pendingReleases = slices.Insert(j.pendingReleases, at, &leasepb.Release{
-		Lease: j.originalRelease.Lease, Multi: j.originalRelease.Multi, Namespace: ref.Namespace, Locks: []*leasepb.ReleaseRef{ref},
-		LockDelayMs: j.originalRelease.LockDelayMs,
-	})
+	j.pendingReleases = slices.Insert(j.pendingReleases, at, j.newPart(ref))
+}
+
+// newPart returns a part that begins with a lock.
+func (j *multiGroupRelease) newPart(first *leasepb.ReleaseRef) *leasepb.Release {
+	return &leasepb.Release{
+		Lease: j.originalRelease.Lease, Multi: j.originalRelease.Multi, Namespace: first.Namespace,
+		Locks: []*leasepb.ReleaseRef{first}, LockDelayMs: j.originalRelease.LockDelayMs,
+	}
 }
 
 func (j *multiGroupRelease) homeGroup() consensus.GroupID {

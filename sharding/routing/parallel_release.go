@@ -3,6 +3,8 @@ package routing
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"lockd/api"
@@ -10,80 +12,93 @@ import (
 	"lockd/lease/leasepb"
 )
 
-// parallelRelease is the job of a release in several groups that names all of its tokens. Such a release can only end
-// those grants, so no part depends on another, and all are sent together.
+// parallelRelease is the job of a release in several namespaces that names all of its tokens. Such a release can only
+// end those grants, so no part depends on another, and each group gets its part immediately.
 //
 // A part can overtake the Drop of a lease that has just ended, as the release of a single lock can. The response then
 // lists the released locks, and those of the home group as not held.
+//
+// A part stores an Idempotency-Key with its first namespace. After a move, a retry is divided in another way: a part can
+// replay a record that covers only some of its locks, or miss the record of a namespace that used to come first. So
+// before a lock is reported as not held, its namespace is asked on its own, unless it has led a part already (R8).
 type parallelRelease struct {
-	whole   *multiGroupRelease // divides the release, and merges the results
-	running sideRequests
-	parts   []releasePart // nil until they are sent
-	// isMerged is set when all parts have completed. If whole is not done then, it has to ask whether the lease exists.
-	isMerged bool
+	whole   *multiGroupRelease // has the parts to send next, and merges the results
+	running *sideRequests      // nil until the first parts are sent
+	parts   []*releasePart     // all that were sent
+	merged  int                // how many of them have completed
+	// asksForLease is set if no group knows the lease. Then whole asks the home group whether it exists.
+	asksForLease bool
 }
 
-// releasePart is the share of one group in a parallelRelease.
+// releasePart is one command of a parallelRelease.
 type releasePart struct {
 	release     *leasepb.Release
 	command     *command
 	dispatchErr error
 }
 
+// isParallel reports whether a command is for a parallelRelease. several is the result of homeOf.
+func isParallel(cmd *leasepb.Command, several bool) bool {
+	release := cmd.GetRelease()
+	if !namesAllTokens(release) {
+		return false
+	}
+	isElsewhere := func(r *leasepb.ReleaseRef) bool { return r.Namespace != release.Locks[0].Namespace }
+	return (several || cmd.Key != nil) && slices.ContainsFunc(release.Locks, isElsewhere)
+}
+
 // needsLeader implements delegatingJob.
-func (j *parallelRelease) needsLeader() bool { return j.isMerged }
+func (j *parallelRelease) needsLeader() bool { return j.asksForLease }
 
 // buildRequest implements job.
 func (j *parallelRelease) buildRequest(now time.Duration, t Target) Question {
-	if j.isMerged {
+	if j.asksForLease {
 		return j.whole.buildRequest(now, t)
 	}
 	c := j.whole.requests
-	j.parts = make([]releasePart, len(j.whole.pendingReleases))
-	for i, release := range j.whole.pendingReleases {
-		p := &j.parts[i]
-		p.release, p.command = release, j.whole.commandForRelease(now, release)
+	j.running = new(sideRequests)
+	for _, release := range j.whole.pendingReleases {
+		p := &releasePart{release: release, command: j.whole.commandForRelease(now, release)}
+		j.parts = append(j.parts, p)
 		j.running.start(c, c.NewRequestByHash(j.whole.hashOfRelease(release), p.command), &p.dispatchErr)
 	}
 	j.whole.pendingReleases = nil
-	return Question{awaited: &j.running}
+	return Question{awaited: j.running}
 }
 
 // handleResponse implements job.
 func (j *parallelRelease) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	whole := j.whole
 	switch {
-	case j.isMerged:
+	case j.asksForLease:
 		return whole.handleResponse(now, s, r)
 	case r.isAbandonment():
-		whole.err = unknownOrError(j.parts != nil, r.err)
+		whole.err = unknownOrError(j.running != nil, r.err)
 		return true
 	}
-	j.isMerged = true
-	failure := j.mergeParts()
+	refusal, failure := j.mergeParts()
 	switch {
-	case errors.Is(failure, api.ErrOutcomeUnknown), failure != nil && whole.anyReleased:
-		whole.err = api.ErrOutcomeUnknown
-	case whole.err != nil:
-		whole.finishResult()
-	case failure != nil:
+	case errors.Is(failure, api.ErrOutcomeUnknown):
 		whole.err = failure
-	case whole.anyReleased || whole.leaseAlive:
+	case whole.anyReleased:
+		return j.continueAfterEffect(refusal, failure)
+	case refusal != nil || failure != nil:
+		whole.err = cmp.Or(refusal, failure)
+	case whole.leaseAlive:
 		whole.finishResult()
 	default:
-		whole.pendingReleases = []*leasepb.Release{whole.withdrawal(nil)}
+		j.asksForLease, whole.pendingReleases = true, []*leasepb.Release{whole.withdrawal(nil)}
 		s.moveTo(whole.hashOfRelease(whole.pendingReleases[0]))
 		return false
 	}
 	return true
 }
 
-// mergeParts merges the results of the groups, and keeps the first refusal. It returns the error of a part that has no
-// result, and prefers an unknown outcome.
-func (j *parallelRelease) mergeParts() (failure error) {
+// mergeParts merges the parts that have just completed. refusal is the verdict of a group, and is that the lease has
+// ended only if there is no other. failure is the error of a part without a verdict, preferably an unknown outcome.
+func (j *parallelRelease) mergeParts() (refusal, failure error) {
 	whole := j.whole
-	var refusal error
-	for _, p := range j.parts {
+	for _, p := range j.parts[j.merged:] {
 		if err := cmp.Or(p.dispatchErr, p.command.err); err != nil {
 			if failure == nil || errors.Is(err, api.ErrOutcomeUnknown) {
 				failure = err
@@ -91,11 +106,53 @@ func (j *parallelRelease) mergeParts() (failure error) {
 			continue
 		}
 		whole.mergeResult(p.release, p.command.result)
-		if errors.Is(whole.err, lease.ErrLeaseNotFound) {
-			whole.result.NotHeld = append(whole.result.NotHeld, toLockRefs(p.release.Locks)...)
+		if whole.err != nil && (refusal == nil || errors.Is(refusal, lease.ErrLeaseNotFound)) {
+			refusal = whole.err
 		}
-		refusal, whole.err = cmp.Or(refusal, whole.err), nil
+		whole.err = nil
 	}
-	whole.err = refusal
-	return failure
+	j.merged, whole.pendingReleases = len(j.parts), nil // asksForLease replaces the queries that mergeResult plans
+	return refusal, failure
+}
+
+// continueAfterEffect completes a release that has ended a grant, or plans its further parts. It succeeds only if each
+// lock is released or known not to be held.
+func (j *parallelRelease) continueAfterEffect(refusal, failure error) (done bool) {
+	whole := j.whole
+	switch {
+	case errors.Is(refusal, lease.ErrIdempotencyMismatch):
+		whole.err = fmt.Errorf("%w; groups that did not know the key have released their locks", refusal)
+		return true
+	case failure != nil, refusal != nil && !errors.Is(refusal, lease.ErrLeaseNotFound):
+		whole.err = api.ErrOutcomeUnknown
+		return true
+	}
+	rest := slices.DeleteFunc(slices.Clone(whole.originalRelease.Locks), j.wasReleased)
+	whole.result.NotHeld = toLockRefs(rest)
+	if whole.cmd.Key != nil {
+		j.planOwnParts(rest)
+	}
+	return len(whole.pendingReleases) == 0
+}
+
+func (j *parallelRelease) wasReleased(ref *leasepb.ReleaseRef) bool {
+	return slices.ContainsFunc(j.whole.result.Released, func(g *leasepb.Grant) bool {
+		return g.Namespace == ref.Namespace && g.Lock == ref.Lock
+	})
+}
+
+// planOwnParts plans a part for each namespace of the locks that has not led one.
+func (j *parallelRelease) planOwnParts(locks []*leasepb.ReleaseRef) {
+	whole := j.whole
+	for _, ref := range locks {
+		isOfNamespace := func(part *leasepb.Release) bool { return part.Namespace == ref.Namespace }
+		if slices.ContainsFunc(j.parts, func(p *releasePart) bool { return isOfNamespace(p.release) }) {
+			continue
+		}
+		if i := slices.IndexFunc(whole.pendingReleases, isOfNamespace); i >= 0 {
+			whole.pendingReleases[i].Locks = append(whole.pendingReleases[i].Locks, ref)
+		} else {
+			whole.pendingReleases = append(whole.pendingReleases, whole.newPart(ref))
+		}
+	}
 }

@@ -52,6 +52,26 @@ func TestParallelReleaseAsksTheHomeOnlyIfNothingWasHeld(t *testing.T) {
 	}
 }
 
+// R8: a move has put two namespaces into one group since the first try, which reached only one of them.
+func TestR8RetriedReleaseAsksTheNamespacesThatARecordLacks(t *testing.T) {
+	r := newReleaseRig(t, aKey(1), "a/x:1", "b/x:2", "a/y:3", "b/y:4")
+	r.parts[0].expect("release a/x:1 b/x:2 a/y:3 b/y:4")
+	r.parts[0].hears(r.released("a/x")) // the record of a
+	if cmd := r.parts[1].expect("release b/x:2 b/y:4"); cmd.Key == nil || len(r.parts) != 2 {
+		t.Fatalf("%d parts, of which the second is %v", len(r.parts), cmd)
+	}
+	r.parts[1].hears(r.released("b/x", "b/y"))
+	r.expectReleased([]string{"a/x", "b/x", "b/y"}, []string{"a/y"}, false)
+}
+
+// R8: a move has separated two namespaces since the first try, whose record has the locks of both.
+func TestR8RetriedReleaseListsEachLockOnce(t *testing.T) {
+	r := newReleaseRig(t, aKey(1), "jobs/x:1", "a/x:2")
+	r.parts[0].hears(r.released("jobs/x", "a/x"))
+	r.parts[1].hears(notHolder)
+	r.expectReleased([]string{"jobs/x", "a/x"}, nil, false)
+}
+
 // S6: the whole is refused or not done only if no part can have had an effect.
 func TestS6ErrorOfAParallelRelease(t *testing.T) {
 	type outcome func(*releaseRig)
@@ -70,6 +90,9 @@ func TestS6ErrorOfAParallelRelease(t *testing.T) {
 		"ended, and one is not done":    {hears(leaseNotFound), overloaded, lease.ErrLeaseNotFound},
 		"ended, and one is unknown":     {hears(leaseNotFound), unknown, api.ErrOutcomeUnknown},
 		"the key was used before":       {mismatch, mismatch, lease.ErrIdempotencyMismatch},
+		"used before, and one released": {mismatch, released, lease.ErrIdempotencyMismatch},
+		"ended, and used before":        {hears(leaseNotFound), mismatch, lease.ErrIdempotencyMismatch},
+		"refused, and one released":     {released, hears(&leasepb.Result{Code: leasepb.Code_INVALID}), api.ErrOutcomeUnknown},
 		"none is done":                  {overloaded, overloaded, ErrOverloaded},
 		"not held, and one is not done": {hears(notHolder), overloaded, ErrOverloaded},
 		"not done, and one is unknown":  {overloaded, unknown, api.ErrOutcomeUnknown},

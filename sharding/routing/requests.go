@@ -163,12 +163,12 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 		j := newKeyedRelease(c, cmd)
 		return c.NewRequestByHash(home, j), j.mergedResult, nil
 	}
+	if isParallel(cmd, several) {
+		j := &parallelRelease{whole: newMultiGroupRelease(c, t.Ring, cmd)}
+		return c.NewRequestByHash(home, j), j.whole.mergedResult, nil
+	}
 	if several {
 		j := newMultiGroupRelease(c, t.Ring, cmd)
-		if len(j.pendingReleases) > 1 && namesAllTokens(cmd.GetRelease()) {
-			p := &parallelRelease{whole: j}
-			return c.NewRequestByHash(home, p), j.mergedResult, nil
-		}
 		return c.NewRequestByHash(j.hashOfRelease(j.pendingReleases[0]), j), j.mergedResult, nil
 	}
 	j := newCommand(c, cmd, began)
