@@ -308,7 +308,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		a.lastErr, a.lastErrAt = err, now
 		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
-		a.warnOfOutage(answer, now)
+		a.warnOfOutage(answer.sentAt, err, now)
 	}
 	if a.refusal == nil && len(a.open) == 0 && a.nodeErrs.all(a.client.nodes.all(), isClientCertificateRefused) {
 		return nil, a.giveUp(a.nodeErrs.explain(err)) // as final as a 401; an unlimited wait would hang silently

@@ -137,13 +137,13 @@ func (a *acquisition) avoidOvertakenNodes(granted acquireAnswer, now time.Durati
 
 // warnOfOutage is called after each failure. A request that has stayed open for a while is probably in the queue,
 // unless its node has not even responded at the end of the wait.
-func (a *acquisition) warnOfOutage(failed acquireAnswer, now time.Duration) {
-	isSilent := errors.Is(failed.err, errSilentNode)
-	hasWaited := now-failed.sentAt > callTimeout || len(a.open) > 0 && now-a.open[0].sentAt > callTimeout
+func (a *acquisition) warnOfOutage(sentAt time.Duration, failure error, now time.Duration) {
+	isSilent := errors.Is(failure, errSilentNode)
+	hasWaited := now-sentAt > callTimeout || len(a.open) > 0 && now-a.open[0].sentAt > callTimeout
 	if hasWaited && !isSilent && a.plan.requestWait > 0 {
 		a.servedAt = now
 	}
-	if !isSilent || a.servedAt <= failed.sentAt {
-		a.client.warnOfOutage(a.servedAt, "lock "+describeNames(a.names), a.nodeErrs.explain(failed.err))
+	if !isSilent || a.servedAt <= sentAt {
+		a.client.warnOfOutage(a.servedAt, "lock "+describeNames(a.names), a.nodeErrs.explain(failure))
 	}
 }

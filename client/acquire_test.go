@@ -285,6 +285,25 @@ func TestCloseAfterNoNodeWasReached(t *testing.T) {
 	}
 }
 
+func TestWarningNamesLateGrants(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		var warnings []string
+		c.ObserveWarning = func(text string) { warnings = append(warnings, text) }
+		f.answer = func(r *fakeRequest) any {
+			if r.isFor("acquire") && c.clock() < 2*outageDelay {
+				return grantFor(0)
+			}
+			return grantFor(DefaultTTL)
+		}
+		if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil {
+			t.Fatal(err)
+		}
+		if len(warnings) == 0 || !strings.HasSuffix(warnings[0], errTooLate.Error()) {
+			t.Errorf("warned %q", warnings)
+		}
+	})
+}
+
 // A grant whose answer comes after the lease has expired does not count. The client asks
 // again, and then under a new key, as the old one stands for the lost grant.
 func TestLateGrantAnswer(t *testing.T) {
