@@ -136,7 +136,11 @@ func (b *indexedHistory) checkLeases() error {
 		alive := op.Kind == KindKeepalive && op.Outcome == OutcomeDone ||
 			op.Kind == KindAcquire && op.Outcome == OutcomeGranted ||
 			op.Kind == KindRelease && op.Outcome == OutcomeReleased && l.homeNamespace == op.Namespace
-		if alive && op.CalledAt > l.knownEndedAt {
+		calledAt := op.CalledAt
+		if op.Kind == KindRelease { // unlike an acquire, it is replayed after the end of its lease (R8)
+			calledAt = b.earliestCall(op)
+		}
+		if alive && calledAt > l.knownEndedAt {
 			return &Violation{Namespace: op.Namespace, Lock: op.Lock, Rule: "S3",
 				Description: "a lease was used after its end was known", Operations: []Operation{l.firstSightOfEnd, op}}
 		}
