@@ -13,9 +13,12 @@ import (
 // Limits of the default HTTP client.
 const (
 	dialTimeout = 2 * time.Second
-	// maxIdleConns is for many goroutines that take locks: each of them needs a
+	// maxIdleConnsPerNode is for many goroutines that take locks: each of them needs a
 	// connection while it waits.
-	maxIdleConns = 100
+	maxIdleConnsPerNode = 100
+	// maxIdleConns is greater, because leader hints spread the requests. The connections to
+	// one node would otherwise evict those to another, and each new one costs a handshake.
+	maxIdleConns = 3 * maxIdleConnsPerNode
 )
 
 // connectionPool names the connections that a request may use.
@@ -99,7 +102,7 @@ func newHTTPClient(config *tls.Config, ip string) *http.Client {
 		TLSHandshakeTimeout: 2 * dialTimeout,
 		TLSClientConfig:     config, // with it, the transport leaves HTTP/2 out: see closeIdleConnections
 		MaxIdleConns:        maxIdleConns,
-		MaxIdleConnsPerHost: maxIdleConns,
+		MaxIdleConnsPerHost: maxIdleConnsPerNode,
 		IdleConnTimeout:     time.Minute, // less than that of a node
 	}
 	if ip != "" {
