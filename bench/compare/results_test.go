@@ -41,11 +41,7 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 
 // The page has the output of the command, so a new measurement needs a new run.
 func TestPageHasAllMeasurements(t *testing.T) {
-	page := manual.Read(t, "docs/performance.md")
-	if strings.Contains(page, "| switches |") {
-		t.Skip("the page's table predates the current workloads; replace it with the output of a new run")
-	}
-	table, _ := splitAtMarkers(t, page)
+	table, _ := splitAtMarkers(t, manual.Read(t, "docs/performance.md"))
 	for _, m := range defaultMeasurements(false) {
 		for _, server := range m.servers {
 			if row := fmt.Sprintf("| `%v` | %s ", m, server); strings.Contains(table, row) == (server == baselineName) {
