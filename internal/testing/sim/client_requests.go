@@ -258,13 +258,15 @@ func (c *simulatedClient) checkRelease(r *users.Request, op *history.Operation, 
 	k := grantKey{lockName{op.Namespace, op.Lock}, leaseIDOf(op.Lease), uint64(op.Token)}
 	isGone := outcome == history.OutcomeLeaseGone || outcome == history.OutcomeNotHolder
 	if s.reference.grantRecord(k).releasedAt > called && !r.IsRepeated && isGone {
-		s.reportViolation("S6: the first release of %v by %s was answered with %s, although it had ended the grant", k.lock, k.lease, outcome)
+		s.reportViolation("S6: the first release of %v by %s was answered with %s, although it had ended the grant",
+			k.lock, k.lease, outcome)
 	}
 	// Other groups release the locks of an ended lease when its Drop arrives (R22), but
 	// clients are told at once that the lease is gone.
 	isDropping := outcome == history.OutcomeLeaseGone && s.reference.leaseLifetime(k.lease).endedAt != 0
 	if (isGone || outcome == history.OutcomeReleased) && !isDropping && s.reference.isHeldUnderToken(k.lock, k.lease, k.token) {
-		s.reportViolation("S6: a release of %v by %s was answered with %s, although the lease still holds the lock under token %d", k.lock, k.lease, outcome, k.token)
+		s.reportViolation("S6: a release of %v by %s was answered with %s, although the lease still holds the lock under token %d",
+			k.lock, k.lease, outcome, k.token)
 	}
 }
 
