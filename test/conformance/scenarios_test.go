@@ -138,7 +138,7 @@ func lateGrant(s *scene) {
 	g := newGate()
 	s.proxy.inject(g.withhold)
 	call := s.startClient(shortTTL).Begin(adapter.Acquire(adapter.Forever, s.lock))
-	s.await("the cluster has granted the lock", func() bool { return s.state(s.lock).LastToken > 0 })
+	s.await("the cluster has granted the lock", func() bool { return s.state(s.lock).Held })
 	release := s.rivalTakes(s.lock)
 	g.open()
 	s.awaitQueued(call, s.lock)

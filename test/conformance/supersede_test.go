@@ -46,7 +46,7 @@ func supersedingLateGrant(s *scene) {
 	g := newGate()
 	s.proxy.inject(g.withhold)
 	call := s.beginSuperseding()
-	s.await("the cluster has granted the lock", func() bool { return s.state(s.lock).LastToken > 0 })
+	s.await("the cluster has granted the lock", func() bool { return s.state(s.lock).Held })
 	release := s.rivalTakes(s.lock)
 	newer := s.rivalSupersedes("newer rival")
 	g.open()
