@@ -48,7 +48,7 @@ type workflow struct {
 }
 
 // runSteps runs the steps of a job as GitHub does: after a failure only those with
-// always(), each with the variables in the file GITHUB_ENV.
+// a condition, each with the variables in the file GITHUB_ENV.
 func (h *recipeHost) runSteps(text string) (failed bool) {
 	h.t.Helper()
 	var w workflow
@@ -58,7 +58,7 @@ func (h *recipeHost) runSteps(text string) (failed bool) {
 	h.writeFile("github-env", "")
 	for _, step := range w.Jobs.Deploy.Steps {
 		variables := strings.Fields(h.readFile("github-env"))
-		always := step.If == "always() && env.LOCKD_LEASE" && len(variables) > 0
+		always := step.If == "${{ !cancelled() && env.LOCKD_LEASE }}" && len(variables) > 0
 		if step.Uses != "" || step.If != "" && !always || failed && !always {
 			continue
 		}
