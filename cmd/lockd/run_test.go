@@ -42,6 +42,12 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")); err != nil {
 		panic(err)
 	}
+	// lockd run behaves differently in a CI job, which the tests may be part of.
+	for _, name := range []string{"CI", "GITHUB_ACTIONS"} {
+		if err := os.Unsetenv(name); err != nil {
+			panic(err)
+		}
+	}
 	os.Exit(m.Run())
 }
 

@@ -73,3 +73,9 @@ func (o *Outer) Borrow(lock int) (giveBack func(), err error) {
 	}
 	return func() { isBorrowed.Store(false) }, nil
 }
+
+// Share notes that this process uses a shared lock of the outer supervisor, until giveBack is called.
+func (o *Outer) Share() (giveBack func()) {
+	o.permission.sharers.Add(1)
+	return func() { o.permission.sharers.Add(-1) }
+}

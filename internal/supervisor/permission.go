@@ -24,6 +24,7 @@ type sharedMemory struct {
 	id          atomic.Uint64    // see Address
 	fatalSignal atomic.Int64     // that killed the command or interrupted Prepare, or 0
 	borrowed    [256]atomic.Bool // see Outer.Borrow
+	sharers     atomic.Int64     // see Outer.Share
 }
 
 // unlimited is the end of a permission while there is no command.
@@ -56,6 +57,31 @@ func openPermission(file *os.File) (permission, error) {
 		return permission{}, fmt.Errorf("share memory: %w", err)
 	}
 	return permission{(*sharedMemory)(unsafe.Pointer(&memory[0]))}, nil
+}
+
+// isLent reports whether a nested supervisor uses one of the locks.
+func (p permission) isLent() bool {
+	for i := range p.borrowed {
+		if p.borrowed[i].Load() {
+			return true
+		}
+	}
+	return p.sharers.Load() > 0
+}
+
+// revokeUnlessLent ends the permission for nested supervisors, and reports whether none of them can have a command.
+// A nested supervisor first borrows and then reads the permission. This function does the reverse, so at least one of
+// the two sees the other.
+func (p permission) revokeUnlessLent() bool {
+	if p.isLent() {
+		return false
+	}
+	end := p.end.Swap(unlimited)
+	if p.isLent() {
+		p.end.Store(end)
+		return false
+	}
+	return true
 }
 
 // remaining returns how long the command may run on.

@@ -15,6 +15,7 @@ type run struct {
 	*descendants
 	status                           syscall.WaitStatus
 	hasExited, isExpired, isTimedOut bool
+	isInterrupted                    bool // a signal to stop was forwarded
 
 	timeoutAt     time.Duration // when MaxTime is over
 	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
@@ -42,6 +43,13 @@ func (r *run) commandExited(status syscall.WaitStatus, now time.Duration) {
 	if r.killAt == unlimited { // else they have had SIGTERM already
 		r.helpersDueAt = now + r.Grace
 	}
+}
+
+// mayLeaveDaemons reports whether the command has exited by itself under Limits.LeavesDaemons. A command that was
+// stopped may have left its work running, which must not continue beside the next holder.
+func (r *run) mayLeaveDaemons() bool {
+	wasStopped := r.isInterrupted || r.isExpired || r.killAt != unlimited
+	return r.LeavesDaemons && r.hasExited && r.status.Exited() && !wasStopped
 }
 
 // endIfDue ends the processes if it is time, and returns how long there is nothing to do.

@@ -124,6 +124,9 @@ type Limits struct {
 	Grace time.Duration
 	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
 	IsNested bool
+	// LeavesDaemons makes Run return when the command has exited by itself, and leave the other processes running.
+	// A nested supervisor that uses the locks is never left running.
+	LeavesDaemons bool
 	// MaxTime is the time from the command's start until SIGTERM, or 0 for no limit.
 	MaxTime time.Duration
 	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
@@ -161,6 +164,9 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 	}
 	r := newRun(limits, d, readClock())
 	for {
+		if r.mayLeaveDaemons() && s.permission.revokeUnlessLent() {
+			return r.exitStatus(), nil
+		}
 		now, remaining := s.updatePermission(r.Remaining)
 		pause := min(r.endIfDue(now, remaining), r.checkOwnersIfDue(now))
 		select {
@@ -176,6 +182,7 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 			if !open { // the watchdog has died
 				s.signals, r.killAt = nil, now
 			} else if received.Signal != syscall.SIGCONT || isStopped.Load() {
+				r.isInterrupted = r.isInterrupted || isInterrupt(received.Signal)
 				s.deliver(received, cmd.Process, r)
 			}
 		case <-time.After(pause):

@@ -1,5 +1,5 @@
 // Package supervisor runs a command that must not run longer than its permission, and
-// neither must anything that it starts.
+// neither must anything that it starts, except with Limits.LeavesDaemons.
 //
 // Two processes see to that. The watchdog is the process that the user has started. It
 // executes the program again as the supervisor, which starts the command, and tells the

@@ -10,10 +10,12 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/signal"
 	"os/user"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -259,6 +261,10 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err != nil {
 			return o.lockError(errors.Join(err, c.Close()), cli.ExitFailed)
 		}
+		// If the script was killed during the wait, SIGPIPE would kill this process too, and the lock would stay held.
+		brokenPipe := make(chan os.Signal, 1)
+		signal.Notify(brokenPipe, syscall.SIGPIPE)
+		defer signal.Stop(brokenPipe)
 		var textErr error
 		jsonErr := out.print(grantOf(l, line.Args), func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
 		if err := cmp.Or(textErr, jsonErr); err != nil {
@@ -352,7 +358,11 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	c.bindFlags(f)
+	delay := f.Duration("lock-delay", 0, "keep the locks closed to others for this `time` after the release, up to 24h")
 	return c.withLease(func(ctx context.Context, secret, path string) error {
+		if *delay < 0 || *delay > maxLockDelay {
+			return cli.Usagef("--lock-delay %v is not from 0 to %v", *delay, maxLockDelay)
+		}
 		// A script's exit trap also runs after its own acquire was refused. The lease is then still the inherited one,
 		// and the job around the script would continue without its lock.
 		isInUse, err := isLeaseOfActiveRun(secret)
@@ -364,6 +374,9 @@ func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
 				"nothing was released: %s belongs to a lockd run, which releases it when its command exits",
 				leaseVariable)
 			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
+		}
+		if *delay > 0 {
+			return c.releaseWithDelay(ctx, secret, path, *delay)
 		}
 		r := client.Request{Method: http.MethodDelete, Path: path, IdempotencyKey: rand.Text()}
 		return show(ctx, c, r, func(io.Writer, *struct{}) {})

@@ -42,6 +42,7 @@ type runOptions struct {
 	hold      time.Duration
 	maxTime   timeValue
 	exclusive bool
+	close     bool
 	script    string // of -c
 }
 
@@ -152,7 +153,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	var held *heldLocks
 	err = s.Prepare(func(ctx context.Context) (err error) {
 		if held, err = o.borrowLocks(ctx, c, outerRuns, names); held == nil && err == nil {
-			held, err = o.acquireLocks(ctx, c, names, report)
+			held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
+				return o.acquireLocks(ctx, c, names, report)
+			})
 		}
 		return err
 	})
@@ -160,6 +163,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	switch stopped, isStopped := errors.AsType[supervisor.SignalError](err); {
 	case isStopped:
 		status, err = exitBySignal+int(stopped.Signal), nil
+	case errors.Is(err, errStepCancelled):
+		report(err.Error())
+		status, err = exitRunFailed, nil
 	case errors.Is(err, client.ErrLost):
 		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
 	case err != nil:
@@ -170,7 +176,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	default:
 		limits := supervisor.Limits{
 			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime.Duration, IsNested: held.isBorrowed,
-			Report: report,
+			LeavesDaemons: o.close, Report: report,
 			OnExpiry: func(left time.Duration) {
 				report(fmt.Sprintf("%s: the command has %v to end: %s",
 					strings.Join(names, ", "), left.Round(time.Millisecond), cmp.Or(lastFailure(), held.whyEnding())))

@@ -20,14 +20,12 @@ var flockNames = map[string]string{
 // flockAdvice is for the flags of flock(1) that lockd run does not have.
 var flockAdvice = map[string]string{
 	"e": "leave it out: a lock is exclusive by default",
-	"o": adviceClose, "close": adviceClose,
 	"F": adviceNoFork, "no-fork": adviceNoFork,
 	"u": adviceUnlock, "unlock": adviceUnlock,
 	"verbose": "leave it out: lockd run always says when it waits or gives up",
 }
 
 const (
-	adviceClose  = "leave it out; no process that the command starts may outlive the lock, so start daemons outside"
 	adviceNoFork = "leave it out: lockd run has to stay, to renew the lock"
 	adviceUnlock = `to hold a lock over several steps, use "lockd acquire" and "lockd release"`
 	adviceDash   = "name a lock, and a command after --, as in: lockd run nightly -- ./report --all"
@@ -36,6 +34,8 @@ const (
 // bindFlockFlags defines the spellings that people bring along from flock(1).
 func (o *runOptions) bindFlockFlags(f *pflag.FlagSet) {
 	f.BoolVarP(&o.exclusive, "exclusive", "x", false, "hold the lock alone, which is the default")
+	f.BoolVarP(&o.close, "close", "o", false,
+		"if the command exits by itself, release the lock and leave its other processes running, such as a daemon")
 	f.StringVarP(&o.script, "command", "c", "",
 		"run this `text` with $SHELL -c under one lock, instead of a command after --")
 	f.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {

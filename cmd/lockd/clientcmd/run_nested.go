@@ -246,7 +246,9 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 		if err != nil {
 			return nil, err
 		}
-		if !o.shared {
+		if o.shared {
+			borrowed = append(borrowed, outer.Share())
+		} else {
 			giveBack, err := outer.Borrow(slices.Index(l.from.Locks, l.name))
 			if err != nil {
 				return nil, err
