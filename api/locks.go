@@ -54,6 +54,9 @@ type AcquireRequest struct {
 type MultilockRequest struct {
 	AcquireOptions
 	Locks []RequestedLock `json:"locks"`
+	// Any asks for only one of Locks, the first that is free. They must be exclusive locks of one namespace, and Lease
+	// must be empty.
+	Any bool `json:"any,omitzero"`
 }
 
 // Grant is the answer to an AcquireRequest. The answer to a MultilockRequest has
@@ -185,6 +188,7 @@ type Waiter struct {
 	WaitedMillis int64             `json:"waited_ms"`
 	Metadata     map[string]string `json:"metadata"`
 	Supersede    bool              `json:"supersede,omitzero"` // a later request with Supersede cancels this one
+	Any          bool              `json:"any,omitzero"`       // the request leaves the queue if it gets another lock
 }
 
 // Event is the data of an event in GET /v1/namespaces/{ns}/events.
@@ -272,6 +276,7 @@ type Wait struct {
 	Owner        string `json:"owner"`
 	QueuedAt     Time   `json:"queued_at"`
 	WaitedMillis int64  `json:"waited_ms"`
+	Any          bool   `json:"any,omitzero"` // the waits with this LeaseID end as soon as one is granted
 	// Mode is the mode in which the lock is held, or "" if it has no holder. Limit is that of the mode Permit.
 	Mode  Mode `json:"mode,omitzero"`
 	Limit int  `json:"limit,omitzero"`

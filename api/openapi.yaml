@@ -517,7 +517,7 @@ paths:
       tags: [multilock]
       operationId: multilockAcquire
       x-lockd-needs: lock
-      summary: Acquire several locks, all or none.
+      summary: Acquire several locks, all or none, or any one of them.
       description: |
         A refusal leaves nothing granted or reserved. Locks that the lease already holds keep their tokens, and stay
         held after a refusal.
@@ -528,7 +528,7 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockRequest"}}}}
       responses:
         "200":
-          description: All locks are held.
+          description: All locks are held, or with `any` one of them.
           headers:
             Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}
             Lockd-Lease: {$ref: "#/components/headers/LockdLease"}
@@ -1931,6 +1931,7 @@ components:
         permits: {type: integer, format: int64, minimum: 1}
         position: {type: integer, format: int64, minimum: 1, description: 1 is next.}
         supersede: {type: boolean, description: "A newer acquire with `supersede` replaces this request; absent otherwise."}
+        any: {type: boolean, description: "The request leaves the queue if it gets another lock; absent otherwise."}
         queued_at: {type: string, format: date-time, description: "By the clock of a node; absent if it is not known."}
         waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
         metadata: {$ref: "#/components/schemas/Metadata"}
@@ -2010,6 +2011,7 @@ components:
         owner: {$ref: "#/components/schemas/Owner"}
         queued_at: {$ref: "#/components/schemas/Time"}
         waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
+        any: {type: boolean, description: Present if the request needs only one of the locks for which its lease waits.}
         mode: {type: string, enum: [exclusive, shared, permit], description: In which the lock is held. Absent if it is not.}
         limit: {type: integer, format: int64, minimum: 1, description: Only with the mode `permit`.}
         behind:
@@ -2257,6 +2259,11 @@ components:
               limit: {type: integer, format: int64, minimum: 1, maximum: 1000000}
               slots: {$ref: "#/components/schemas/WantsSlots"}
               pool: {$ref: "#/components/schemas/Pool"}
+        any:
+          type: boolean
+          description: |
+            Grants exactly one of the locks: the first in the list that is free, or the first that becomes free. The
+            locks must be exclusive and in one namespace, and `lease` must be absent.
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/Duration"}
         owner: {$ref: "#/components/schemas/Owner"}
@@ -2271,7 +2278,7 @@ components:
         ttl: {$ref: "#/components/schemas/AnsweredDuration"}
         expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
         waited_ms: {$ref: "#/components/schemas/MillisWaited"}
-        grants: {type: array, items: {$ref: "#/components/schemas/Hold"}, description: In request order.}
+        grants: {type: array, items: {$ref: "#/components/schemas/Hold"}, description: In request order. With `any` there is one.}
         repeated: {$ref: "#/components/schemas/Repeated"}
     MultilockReleaseRequest:
       type: object

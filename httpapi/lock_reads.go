@@ -241,6 +241,9 @@ func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 		if w.Supersede {
 			a.writeBool("supersede", true)
 		}
+		if w.Any {
+			a.writeBool("any", true)
+		}
 		if w.AtUnixMs != 0 {
 			a.writeTimestamp("queued_at", w.AtUnixMs)
 			a.writeInt64("waited_ms", max(now.UnixMilli()-w.AtUnixMs, 0))

@@ -95,12 +95,15 @@ type acquireOptions struct {
 	Metadata metadata   `json:"metadata"`
 	// supersede is a member only of the acquire of one lock.
 	supersede bool
+	// wantsAny is the member "any" of a multi-lock.
+	wantsAny bool
 }
 
 // acquireCommand builds the command. Without a lease in the request, the acquire creates
 // a one-shot lease, and the Service chooses its id.
 func (t *acquireOptions) acquireCommand(secrets *leaseProofs, locks []*leasepb.LockRequest) (*leasepb.Acquire, error) {
 	a := &leasepb.Acquire{Locks: locks, WaitMs: roundUpToMillis(t.Wait), Metadata: t.Metadata, Supersede: t.supersede}
+	a.Any = t.wantsAny
 	if t.Lease == nil {
 		a.OneShot = &leasepb.NewLease{Owner: string(t.Owner), TtlMs: roundUpToMillis(cmp.Or(t.TTL, defaultTTL)), Metadata: t.Metadata}
 		return a, nil

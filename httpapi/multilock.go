@@ -44,6 +44,26 @@ type multilockAcquireRequest struct {
 		lockName
 		requestedMode
 	} `json:"locks"`
+	Any bool `json:"any"` // only the first free lock is granted (R40)
+}
+
+// checkAlternatives refuses what a request for any one of the locks cannot have.
+func (req *multilockAcquireRequest) checkAlternatives(locks []*leasepb.LockRequest) error {
+	if req.Lease != nil {
+		return invalidField("lease", `must be absent with "any", which always creates a lease`)
+	}
+	for i, l := range locks {
+		prefix := "locks[" + strconv.Itoa(i) + "]."
+		switch {
+		case l.Namespace != locks[0].Namespace:
+			return invalidField(prefix+"namespace", `must be the same for all locks with "any"`)
+		case len(l.Pool) > 0:
+			return invalidField(prefix+"pool", `must be absent with "any", which takes only exclusive locks`)
+		case l.Mode != leasepb.Mode_MODE_EXCLUSIVE:
+			return invalidField(prefix+"mode", `must be "exclusive" with "any"`)
+		}
+	}
+	return nil
 }
 
 func (req *multilockAcquireRequest) lockRequests() ([]*leasepb.LockRequest, error) {
@@ -73,6 +93,12 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 	locks, err := req.lockRequests()
 	if err != nil {
 		return err
+	}
+	if req.Any {
+		if err := req.checkAlternatives(locks); err != nil {
+			return err
+		}
+		req.wantsAny = true
 	}
 	for _, l := range locks {
 		if err := x.caller.MustMay(access.Lock, l.Namespace, l.Lock); err != nil {

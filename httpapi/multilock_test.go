@@ -32,6 +32,26 @@ func TestMultilockAcquire(t *testing.T) {
 	}}})
 }
 
+func TestMultilockForAnyLock(t *testing.T) {
+	svc := new(fakeService)
+	n := start(t, svc)
+	const first = `{"any":true,"locks":[{"namespace":"lab","lock":"a"}`
+	n.ask("POST", multiAcquire, first+`,{"namespace":"lab","lock":"b","mode":"exclusive"}]}`)
+	if a := svc.last().GetAcquire(); !a.GetAny() || len(a.Locks) != 2 || a.OneShot == nil {
+		t.Errorf("the command is %v", a)
+	}
+	for rest, field := range map[string]string{
+		`],"lease":"` + fakeLeaseSecret + `"}`:                        "lease",
+		`,{"namespace":"other","lock":"b"}]}`:                         "locks[1].namespace",
+		`,{"namespace":"lab","lock":"b","mode":"shared"}]}`:           "locks[1].mode",
+		`,{"namespace":"lab","lock":"b","mode":"permit","limit":2}]}`: "locks[1].mode",
+		`,{"namespace":"lab","lock":"b","pool":["x"]}]}`:              "locks[1].pool",
+		`,{"namespace":"lab","lock":"a"}]}`:                           "locks[1]",
+	} {
+		n.ask("POST", multiAcquire, first+rest).wantInvalid(field)
+	}
+}
+
 func TestMultilockRefusals(t *testing.T) {
 	svc := new(fakeService)
 	n := start(t, svc)

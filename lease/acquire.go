@@ -45,7 +45,7 @@ func (cmd acquire) validate() string {
 			}
 		}
 	}
-	if problem := cmd.validateOldDirect(); problem != "" {
+	if problem := cmp.Or(cmd.validateOldDirect(), cmd.validateAny()); problem != "" {
 		return problem
 	}
 	if cmd.ForLockGroup && !IsForOneNamespace(cmd.Acquire) {
@@ -80,6 +80,9 @@ func (cmd acquire) newKeyRecord() keyRecord {
 func (cmd acquire) apply(s *State) *leasepb.Result {
 	if refusal := s.refuseMisplacedSupersede(cmd); refusal != nil {
 		return refusal
+	}
+	if cmd.Any && s.followsOldRule(oldNoAny) {
+		return refuseWith(leasepb.Code_INVALID, "the group's format has no acquires for any lock")
 	}
 	if result := s.applyOldAcquire(cmd); result != nil {
 		return result
@@ -123,6 +126,9 @@ func (s *State) refuseUnusableLease(a *acquireContext) *leasepb.Result {
 // continueEarlierAcquire returns the result of an acquire whose lease already holds all the locks, or waits for some.
 // It returns nil for a new request.
 func (s *State) continueEarlierAcquire(a *acquireContext) *leasepb.Result {
+	if a.cmd.Any && a.lease != nil {
+		return s.continueAny(a)
+	}
 	if s.isResendOfQueued(a) {
 		return s.joinRequest(a) // also if a later transaction asks for a lock that the lease holds
 	}
@@ -153,6 +159,9 @@ func (s *State) refuseWithoutRoom(a *acquireContext) *leasepb.Result {
 
 // grantOrWait decides a new request.
 func (s *State) grantOrWait(a *acquireContext) *leasepb.Result {
+	if a.cmd.Any {
+		return s.grantAnyOrWait(a)
+	}
 	elsewhere := s.hasLockElsewhere(s.scratch.requestedLocks)
 	blocked := s.unavailableLocks(s.scratch.requestedLocks)
 	switch {
@@ -217,6 +226,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		p, k := s.lockEntry(a.id, w.lock), s.lockRecord(w.lock)
 		w.needsGrant = p == nil || p.isWaiting()
 		w.supersedes = a.cmd.Supersede
+		w.isAlternative = a.cmd.Any
 		if p == nil && s.isRetryOfTransaction(a, w) {
 			// Between two rounds, others may have set another pool or limit. Only the transaction may refuse the
 			// request for that: it continues, and can still be granted (S6).

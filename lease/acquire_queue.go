@@ -98,8 +98,10 @@ type requestedLock struct {
 	needsGrant bool
 	// supersedes is set if the request replaces, and is replaced by, others that have it (R33).
 	supersedes bool
-	wantsSlots bool
-	pool       resourcePool
+	// isAlternative is set if the request is granted only one of its locks (R40).
+	isAlternative bool
+	wantsSlots    bool
+	pool          resourcePool
 }
 
 func newRequestedLock(r *leasepb.LockRequest) requestedLock {
@@ -166,9 +168,9 @@ func (p *pendingAcquire) waitTimerFor(anchor lockName, w *trackedAttempt) TimerC
 
 // queuedRequest is an acquire, or a Prepare, that waits. It has an entry in the queue of
 // each lock that its lease did not hold, all with the same arrival number. It is granted
-// when all of these locks can be granted at once. Arrival numbers are counted over the
-// whole group, so the oldest request is behind no other in any queue, and requests cannot
-// deadlock.
+// when all of these locks can be granted at once, or one of its alternatives (acquire_any.go).
+// Arrival numbers are counted over the whole group, so the oldest request is behind no other
+// in any queue, and requests cannot deadlock.
 //
 // Attempts of a lease for the same locks share one request, each with its own wait. The
 // request stays until the last of them ends. Its owner and metadata are those that an attempt
@@ -357,10 +359,13 @@ func (s *State) dequeueRequest(l *lease, r *queuedRequest, each func(*lockEntry)
 	}
 }
 
-// canGrantRequest reports whether all locks of a request can be granted now.
+// canGrantRequest reports whether a request can be granted now.
 func (s *State) canGrantRequest(r *queuedRequest) bool {
 	if s.derived.unfinishedWork.Len() > 0 && s.leaseRecord(r.lease).endRecord != nil {
 		return false // releaseEndedLease will cancel the request
+	}
+	if r.wantsAny() {
+		return s.firstAvailable(r) >= 0
 	}
 	for i := range r.requestedLocks {
 		w := &r.requestedLocks[i]
@@ -383,7 +388,7 @@ func (s *State) canGrantLockTo(r *queuedRequest, w *requestedLock) bool {
 	return l.hasRoomFor(w.mode, w.permits) && l.isNextInQueue(w.mode, r.arrivalNumber)
 }
 
-// grantQueuedRequest grants all locks of a request, or creates the intents of a Prepare,
+// grantQueuedRequest grants the locks of a request, or creates the intents of a Prepare,
 // and answers the attempts.
 func (s *State) grantQueuedRequest(r *queuedRequest) {
 	l := s.mustMutableLease(r.lease)
@@ -395,9 +400,9 @@ func (s *State) grantQueuedRequest(r *queuedRequest) {
 			defer k.uncountPermitEntry(w.mode)
 		}
 	}
-	s.dequeueRequest(l, r, nil)
-	granted, to := make([]*lockEntry, len(r.requestedLocks)), s.rememberedRecipients(r.attempts)
-	for i, w := range r.requestedLocks {
+	wanted := s.dequeueForGrant(l, r)
+	granted, to := make([]*lockEntry, len(wanted)), s.rememberedRecipients(r.attempts)
+	for i, w := range wanted {
 		switch {
 		case r.isPrepare():
 			x := s.createIntent(l, w, r.transactionID, &r.pendingAcquire)

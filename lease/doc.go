@@ -51,8 +51,8 @@
 //     counter;
 //  4. a queue is in order of arrival, and a request that can be granted does not wait,
 //     unless an entry ran out of its budget (budget.go);
-//  5. a request for several locks gets all of them or none: while it waits, it is in the
-//     queue of each lock that its lease does not hold;
+//  5. a request for several locks gets all of them or none, or one of its alternatives: while it
+//     waits, it is in the queue of each lock that its lease does not hold;
 //  6. a lock without holders, queue, intent and lock-delay has no record, and a one-shot
 //     lease ends when it neither holds a lock nor waits for one;
 //  7. an idempotency key is pending exactly while its request is not finished;

@@ -229,7 +229,8 @@ func (s *State) grantAvailableLocks() {
 			continue
 		}
 		s.removeUnfinishedLock(l)
-		if l.isUnused() {
+		// A request that has left this queue for another alternative has scheduled the lock again.
+		if l.isUnused() && !l.recheckScheduled {
 			s.locks.DeleteHint(l, &s.scratch.hints.lock)
 			n := s.mutableNamespace(l.name.namespace)
 			n.lockCount--

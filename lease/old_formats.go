@@ -154,6 +154,8 @@ const (
 	oldLateFinishKeepsGrant oldRule = 6
 	// oldForcedWaitsBeginAnew: a wait whose lease is ended by force ends like any other, and its retry queues again.
 	oldForcedWaitsBeginAnew oldRule = 6
+	// oldNoAny: an acquire for any one of several locks is refused.
+	oldNoAny oldRule = 6
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

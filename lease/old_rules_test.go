@@ -146,6 +146,9 @@ var oldRuleCases = []struct {
 		s.applied(1, &leasepb.Command{Format: s.format, Op: op})
 		return s.result("acquire far/x a here ticket=1 number=1").Code == leasepb.Code_OK
 	}},
+	{"oldNoAny", 6, func(s formatScript) bool {
+		return s.result("acquire jobs/x,jobs/y a oneshot any").Code == leasepb.Code_INVALID
+	}},
 }
 
 // Each rule holds in the last format that had it, and not in the next one. test/upgrade gives these commands to the

@@ -311,9 +311,10 @@ const (
 	reasonRevoked    = "revoked"
 	reasonExpired    = "expired"
 	reasonSuperseded = "superseded"
-	reasonMoved      = "moved"   // a move separated the lock from the lease's home
-	reasonResized    = "resized" // the request asks for more permits than the lock has now
-	reasonUndone     = "undone"  // the transaction's round has ended
+	reasonOtherLock  = "other_lock" // the request was granted another of its alternatives
+	reasonMoved      = "moved"      // a move separated the lock from the lease's home
+	reasonResized    = "resized"    // the request asks for more permits than the lock has now
+	reasonUndone     = "undone"     // the transaction's round has ended
 )
 
 // Message returns the event as a protobuf message.

@@ -59,7 +59,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // first names it. With the word numbered, the attempt of a command is its number in a session, and
 // heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
 // owners and the metadata of a lock. With the word withdraw, an acquire is its own withdrawal,
-// and with supersede it replaces others.
+// with supersede it replaces others, and with any it asks for one of its locks.
 // batch_script_test.go has the commands for batches, and slot_script_test.go the notation for slots.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -676,6 +676,7 @@ func (s *script) build(c call) *leasepb.Command {
 		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
 		s.addressToLockGroup(c, cmd, a)
 		a.Supersede = c.has("supersede")
+		a.Any = c.has("any")
 		if c.has("withdraw") {
 			MakeWithdrawal(a)
 		}
@@ -924,7 +925,7 @@ type call struct {
 // flagWords are the options that have no value.
 var flagWords = []string{
 	"here", "brief", "old", "oneshot", "expired", "forced", "resize", "withdraw", "withdrawn", "promise", "damaged",
-	"supersede", "stays", "numbered",
+	"supersede", "any", "stays", "numbered",
 }
 
 func parseCall(t *testing.T, line string) call {

@@ -343,7 +343,8 @@ func (w *requestedLock) code(c *snapshotCodec) {
 	w.codeModeAndSlots(c)
 	codeNumber(c, &w.permits)
 	codeNumber(c, &w.permitLimit)
-	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes) // Set from formats 1, 3, 3 and 6 on.
+	// Set from formats 1, 3, 3, 6 and 7 on.
+	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes, &w.isAlternative)
 }
 
 func (r *queuedRequest) code(c *snapshotCodec) {

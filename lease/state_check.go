@@ -65,6 +65,7 @@ func (s *State) checkRecords() error {
 	c.require(c.lockEntryCount == s.derived.lockEntries.Len(), "an entry of a lock is not listed by lease")
 	checkAll(s.queuedRequests, c.checkRequest)
 	checkAll(s.queuedRequests, c.checkSuperseding)
+	checkAll(s.queuedRequests, c.checkAlternatives)
 	checkAll(s.transactions, c.checkTransaction)
 	checkAll(s.derived.intents, c.checkIntent)
 	checkAll(s.endedLeases, c.checkEndedLease)

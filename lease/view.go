@@ -103,6 +103,7 @@ func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockV
 			Metadata: metadataMessages(r.metadata),
 
 			Supersede: r.supersedes(),
+			Any:       r.wantsAny(),
 		})
 	}
 	return v
@@ -359,14 +360,26 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 		if l.endRecord != nil || o.HoldersOnly && !mayBlockOthers {
 			continue
 		}
+		if r.wantsAny() && s.firstAvailable(r) >= 0 {
+			continue // only the budget of an entry has delayed its grant
+		}
 		for i := range r.requestedLocks {
-			if w := &r.requestedLocks[i]; w.needsGrant && !s.canGrantLockTo(r, w) {
-				v := s.buildWaitView(r, w, o.MaxHolders)
-				waits, size = append(waits, v), size+proto.Size(v)
+			w := &r.requestedLocks[i]
+			if !w.needsGrant || s.canGrantLockTo(r, w) || o.HoldersOnly && s.isOnlyBehindAlternative(w) {
+				continue
 			}
+			v := s.buildWaitView(r, w, o.MaxHolders)
+			waits, size = append(waits, v), size+proto.Size(v)
 		}
 	}
 	return waits, more
+}
+
+// isOnlyBehindAlternative reports whether a request could share a lock with its holders, and the head of the queue is
+// an alternative. That may leave for another lock, so the request does not depend on the holders.
+func (s *State) isOnlyBehindAlternative(w *requestedLock) bool {
+	l := s.lockRecord(w.lock)
+	return l.hasRoomFor(w.mode, w.permits) && s.mustQueuedRequest(l.queue.firstEntry().arrivalNumber).wantsAny()
 }
 
 // mayHoldLocks reports whether a lease may hold a lock, here or in another group. A group
@@ -388,12 +401,15 @@ func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int
 	waiter := r.waiterIdentity()
 	waiter.Mode, waiter.Permits, waiter.AtUnixMs = w.mode, int64(w.permits), r.queuedAtMillis
 	waiter.Supersede = w.supersedes
+	waiter.Any = w.isAlternative
 	v.Queue, v.Ahead = []*leasepb.Waiter{waiter}, s.multilockAhead(l, r, w.mode)
 	return v
 }
 
 // isMultilock reports whether a request can wait for other locks while it blocks one.
-func (r *queuedRequest) isMultilock() bool { return r.isPrepare() || len(r.requestedLocks) > 1 }
+func (r *queuedRequest) isMultilock() bool {
+	return r.isPrepare() || len(r.requestedLocks) > 1 && !r.wantsAny()
+}
 
 // waiterIdentity returns the fields that identify a request in a list of waits.
 func (r *queuedRequest) waiterIdentity() *leasepb.Waiter {
@@ -415,7 +431,8 @@ func (s *State) multilockAhead(l *lockRecord, r *queuedRequest, mode leasepb.Mod
 		return nil
 	}
 	head := s.mustQueuedRequest(l.queue.firstEntry().arrivalNumber)
-	if !slices.ContainsFunc(s.blockingLocks(head), func(name lockName) bool { return name != l.name }) {
+	isOther := func(name lockName) bool { return name != l.name }
+	if head.wantsAny() || !slices.ContainsFunc(s.blockingLocks(head), isOther) {
 		return nil
 	}
 	return head.waiterIdentity()

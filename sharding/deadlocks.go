@@ -105,12 +105,16 @@ func (stuck stuckWaits) isBehindHolders(w *blockedWait) bool {
 //
 // A wait is stuck if it waits for holders that have a stuck wait themselves, or for a multi-lock
 // with one. So the search begins with all waits, and removes each that could end if only the
-// remaining ones stayed.
+// remaining ones stayed. The waits of a request for any lock end together, as soon as one can.
 func findDeadlocks(earlier, later []*leasepb.LockView) []*shardpb.Deadlock {
 	waits := lastingWaits(earlier, later)
 	stuck := stuckWaits{byLease: make(map[lease.ID]int), byRequest: make(map[requestID]int)}
 	behindLease, behindRequest := make(map[lease.ID][]*blockedWait), make(map[requestID][]*blockedWait)
+	alternatives := make(map[requestID][]*blockedWait)
 	for _, w := range waits {
+		if w.view.Queue[0].Any {
+			alternatives[w.request()] = append(alternatives[w.request()], w)
+		}
 		for _, id := range w.blockedLeases() {
 			stuck.byLease[id]++
 		}
@@ -124,13 +128,19 @@ func findDeadlocks(earlier, later []*leasepb.LockView) []*shardpb.Deadlock {
 	// A wait is checked again only when a count that concerns it reaches 0, so the search is linear. Thousands of
 	// waits can name one lease.
 	canEnd := make(map[*blockedWait]bool)
+	hasAlternative := make(map[requestID]bool) // one of the request's locks can become available
 	for toCheck := slices.Clone(waits); len(toCheck) > 0; {
 		w := toCheck[len(toCheck)-1]
 		toCheck = toCheck[:len(toCheck)-1]
-		if canEnd[w] || stuck.isBehindHolders(w) || stuck.byRequest[w.ahead] > 0 {
+		isBlocked := stuck.isBehindHolders(w) || stuck.byRequest[w.ahead] > 0
+		if canEnd[w] || isBlocked && !hasAlternative[w.request()] {
 			continue
 		}
 		canEnd[w] = true
+		if w.view.Queue[0].Any && !hasAlternative[w.request()] {
+			hasAlternative[w.request()] = true
+			toCheck = append(toCheck, alternatives[w.request()]...)
+		}
 		for _, id := range w.blockedLeases() {
 			if stuck.byLease[id]--; stuck.byLease[id] == 0 {
 				toCheck = append(toCheck, behindLease[id]...)

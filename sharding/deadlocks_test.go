@@ -85,6 +85,26 @@ func TestFindDeadlocks(t *testing.T) {
 	}
 }
 
+func TestR40DeadlockOnlyIfAllLocksAre(t *testing.T) {
+	// The waits of lease a are one request for any lock.
+	for _, test := range []struct{ name, waits, want string }{
+		{"the holder of its last lock continues", "a+h:x<b a+h:y<f b:z<h", ""},
+		{"the holder of its first lock continues", "a+h:y<f a+h:x<b b:z<h", ""},
+		{"that holder waits for one who continues", "a+h:x<b a+h:y<c b:z<h c:v<f", ""},
+		{"its caller holds one of the locks", "a+h:x<h a+h:y<f", ""},
+		{"all holders wait for its caller", "a+h:x<b a+h:y<c b:z<h c:z<h", "a+h:x>b:z"},
+		{"its caller holds all the locks", "a+hi:x<h a+hi:y<i", "a+h:x"},
+	} {
+		waits := parseWaits(test.waits)
+		for _, v := range waits {
+			v.Queue[0].Any = v.Queue[0].Owner == "a"
+		}
+		if got := describeDeadlocks(findDeadlocks(waits, waits)); got != test.want {
+			t.Errorf("%s: %q, not %q", test.name, got, test.want)
+		}
+	}
+}
+
 // A request for few permits waits for the one before it in the queue, which wants more.
 func TestDeadlockBehindTheHeadOfAQueue(t *testing.T) {
 	waits := parseWaits("A:x<b b:y<a")

@@ -121,6 +121,7 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 		LockName: api.LockName{Namespace: v.Namespace, Lock: v.Lock}, LeaseID: lease.IDFromBytes(w.Lease).String(), Owner: w.Owner,
 		QueuedAt: api.Time{Time: time.UnixMilli(w.AtUnixMs)}, WaitedMillis: max(0, nowMillis-w.AtUnixMs),
 		Behind: []api.WaitHolder{}, BehindCount: v.HoldersCount, Reserved: v.Reserved, ClosedForMillis: max(0, v.LockDelayLeftMs),
+		Any: w.Any,
 	}
 	if v.HoldersCount > 0 {
 		wait.Mode = apiModes[v.Mode]

@@ -2003,7 +2003,10 @@ type Acquire struct {
 	Withdrawal *Withdrawal `protobuf:"bytes,30,opt,name=withdrawal,proto3" json:"withdrawal,omitempty"`
 	// The acquire cancels the waiting request for its lock that also has supersede, and takes its place (R33). Only for
 	// one lock, and not in a Prepare. Since format 6.
-	Supersede     bool `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`
+	Supersede bool `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`
+	// Only one of the locks is granted: the first that is available (R40). Only with one_shot, and for exclusive locks of
+	// one namespace. Since format 7.
+	Any           bool `protobuf:"varint,14,opt,name=any,proto3" json:"any,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2139,6 +2142,13 @@ func (x *Acquire) GetWithdrawal() *Withdrawal {
 func (x *Acquire) GetSupersede() bool {
 	if x != nil {
 		return x.Supersede
+	}
+	return false
+}
+
+func (x *Acquire) GetAny() bool {
+	if x != nil {
+		return x.Any
 	}
 	return false
 }
@@ -6421,6 +6431,7 @@ type Waiter struct {
 	// In lists of waits, one of these identifies the request among those of its lease.
 	TransactionNumber uint64   `protobuf:"varint,8,opt,name=transaction_number,json=transactionNumber,proto3" json:"transaction_number,omitempty"` // for a Prepare or an intent
 	ArrivalNumber     uint64   `protobuf:"varint,9,opt,name=arrival_number,json=arrivalNumber,proto3" json:"arrival_number,omitempty"`             // for an acquire; unique within the namespace
+	Any               bool     `protobuf:"varint,10,opt,name=any,proto3" json:"any,omitempty"`                                                     // as in Acquire
 	Supersede         bool     `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`                                         // as in Acquire
 	HeldLeases        [][]byte `protobuf:"bytes,90,rep,name=held_leases,json=heldLeases,proto3" json:"held_leases,omitempty"`                      // as in Command; only in the search for deadlocks
 	unknownFields     protoimpl.UnknownFields
@@ -6518,6 +6529,13 @@ func (x *Waiter) GetArrivalNumber() uint64 {
 		return x.ArrivalNumber
 	}
 	return 0
+}
+
+func (x *Waiter) GetAny() bool {
+	if x != nil {
+		return x.Any
+	}
+	return false
 }
 
 func (x *Waiter) GetSupersede() bool {
@@ -7138,7 +7156,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\xf7\x04\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x89\x05\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -7158,7 +7176,8 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"withdrawal\x18\x1e \x01(\v2\x1a.lockd.lease.v1.WithdrawalR\n" +
 	"withdrawal\x12\x1c\n" +
-	"\tsupersede\x18F \x01(\bR\tsupersede\"7\n" +
+	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x10\n" +
+	"\x03any\x18\x0e \x01(\bR\x03any\"7\n" +
 	"\tSuccessor\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\"%\n" +
@@ -7520,7 +7539,7 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\bisFenced\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
 	"\tresources\x18= \x03(\tR\tresourcesB\v\n" +
-	"\t_heard_ms\"\x81\x03\n" +
+	"\t_heard_ms\"\x93\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -7531,7 +7550,9 @@ const file_lease_proto_rawDesc = "" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x128\n" +
 	"\bmetadata\x18\a \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12-\n" +
 	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12%\n" +
-	"\x0earrival_number\x18\t \x01(\x04R\rarrivalNumber\x12\x1c\n" +
+	"\x0earrival_number\x18\t \x01(\x04R\rarrivalNumber\x12\x10\n" +
+	"\x03any\x18\n" +
+	" \x01(\bR\x03any\x12\x1c\n" +
 	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x1f\n" +
 	"\vheld_leases\x18Z \x03(\fR\n" +
 	"heldLeases\"\x88\x06\n" +

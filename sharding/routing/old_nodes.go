@@ -39,6 +39,24 @@ func checkSupersede(t *Topology, cmd *leasepb.Command) error {
 	return nil
 }
 
+// anyFormat is the first format with acquires for any one of several locks.
+const anyFormat = 7
+
+var errNoAny = &api.InvalidError{Field: "any", Reason: "works only when all nodes are upgraded"}
+
+// requireAnyFormat refuses an acquire for any lock while an older replica would grant all of them (R40). Otherwise it
+// makes the command raise the format of its group, which may not have applied an entry of that format yet.
+func requireAnyFormat(t *Topology, cmd *leasepb.Command) error {
+	if !cmd.GetAcquire().GetAny() {
+		return nil
+	}
+	if t.ClusterFormat < anyFormat {
+		return errNoAny
+	}
+	cmd.Format = max(cmd.Format, anyFormat)
+	return nil
+}
+
 // errNoWithdrawals has the status and the field with which an older node refuses a withdrawal, so that clients need
 // only one fallback.
 var errNoWithdrawals = &api.InvalidError{

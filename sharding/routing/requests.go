@@ -148,6 +148,9 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if err := checkSupersede(t, cmd); err != nil {
 		return nil, nil, err
 	}
+	if err := requireAnyFormat(t, cmd); err != nil {
+		return nil, nil, err
+	}
 	if err := t.CheckGrantPauses(began, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}

@@ -199,6 +199,9 @@ func writeLock(out io.Writer, l *api.LockState) {
 		if w.Supersede {
 			mode += ",latest"
 		}
+		if w.Any {
+			mode += ",any"
+		}
 		position := formatNumber(uint64(w.Position))
 		rows = append(rows, []string{w.Owner, position, mode, w.LeaseID, metadataText(w.Metadata)})
 	}
@@ -302,6 +305,9 @@ func writeWaits(out io.Writer, v *api.Waits) {
 	var rows [][]string
 	for _, w := range v.Waits {
 		row := []string{w.Namespace + "/" + w.Lock, formatMillis(w.WaitedMillis), w.Owner, "", "", ""}
+		if w.Any {
+			row[0] += " (or another)"
+		}
 		switch {
 		case len(w.Behind) > 0:
 			h := w.Behind[0]

@@ -1,0 +1,109 @@
+package lease
+
+import (
+	"slices"
+
+	"lockd/lease/leasepb"
+)
+
+// An acquire with Any names alternatives, and is granted exactly one: the first in its order that it can get without
+// overtaking a request (R40). It waits like a request for all of them, with an entry in each queue and one arrival
+// number. Unlike such a request it never keeps a free lock from those behind it, because it takes that lock.
+//
+// The alternatives are exclusive locks of one namespace, which is also the home of the request's one-shot lease. So
+// one entry decides the request, no move separates its records, and its lease holds no lock that could be mistaken for
+// the grant.
+
+// validateAny returns the problem of a malformed acquire with Any, or "".
+func (cmd acquire) validateAny() string {
+	if !cmd.Any {
+		return ""
+	}
+	isUnfit := func(r *leasepb.LockRequest) bool {
+		return r.Mode != modeExclusive || r.Namespace != cmd.Locks[0].Namespace
+	}
+	if cmd.OneShot == nil || cmd.Supersede || cmd.IsFinal || slices.ContainsFunc(cmd.Locks, isUnfit) {
+		return "an acquire for any lock needs a one-shot lease, and exclusive locks of one namespace"
+	}
+	return ""
+}
+
+// wantsAny reports whether the request is granted only one of its locks.
+func (r *queuedRequest) wantsAny() bool { return r.requestedLocks[0].isAlternative }
+
+// keepOnlyAlternative reduces the acquire that is being applied to one of its locks.
+func (s *State) keepOnlyAlternative(i int) {
+	s.scratch.requestedLocks[0] = s.scratch.requestedLocks[i]
+	s.scratch.requestedLocks = s.scratch.requestedLocks[:1]
+}
+
+// continueAny returns the result of an acquire with Any whose one-shot lease exists already. Such a copy of the request
+// must not get a second lock.
+func (s *State) continueAny(a *acquireContext) *leasepb.Result {
+	if a.existingRequest != nil {
+		return s.joinRequest(a)
+	}
+	held := slices.IndexFunc(s.scratch.requestedLocks, func(w requestedLock) bool { return !w.needsGrant })
+	if held < 0 {
+		return refuseReleasedSince()
+	}
+	s.keepOnlyAlternative(held)
+	return s.repeatGrant(a)
+}
+
+// grantAnyOrWait decides a new request with Any.
+func (s *State) grantAnyOrWait(a *acquireContext) *leasepb.Result {
+	free := slices.IndexFunc(s.scratch.requestedLocks, func(w requestedLock) bool {
+		l := s.lockRecord(w.lock)
+		return l == nil || l.canGrantNow(w)
+	})
+	switch {
+	case free >= 0:
+		s.keepOnlyAlternative(free)
+		return s.grantAcquire(a)
+	case a.cmd.WaitMs > 0:
+		return s.queueAcquire(a)
+	}
+	// The outcome of a transaction may still make a lock available, or change the holder in the refusal (R4).
+	for _, w := range s.scratch.requestedLocks {
+		switch l := s.lockRecord(w.lock); {
+		case l.intent != nil && l.intent.updatesHolder:
+			return refuseReserved(l.intent)
+		case l.isReserved() && l.withoutIntent().canGrantNow(w):
+			return refuseReservedLock(l)
+		}
+	}
+	return refuseHeld(s.missingLocks())
+}
+
+// firstAvailable returns the index of the first alternative that a queued request can be granted now, or -1.
+func (s *State) firstAvailable(r *queuedRequest) int {
+	return slices.IndexFunc(r.requestedLocks, func(w requestedLock) bool { return s.canGrantLockTo(r, &w) })
+}
+
+// dequeueForGrant removes a request that can be granted from its queues, and returns the locks to grant.
+func (s *State) dequeueForGrant(l *lease, r *queuedRequest) []requestedLock {
+	if !r.wantsAny() {
+		s.dequeueRequest(l, r, nil)
+		return r.requestedLocks
+	}
+	i := s.firstAvailable(r)
+	s.dequeueRequest(l, r, func(p *lockEntry) {
+		if p.lock != r.requestedLocks[i].lock {
+			s.recordEvent(leasepb.EventType_EVENT_CANCELLED, p, reasonOtherLock)
+		}
+	})
+	return r.requestedLocks[i : i+1]
+}
+
+// checkAlternatives checks that a waiting request with Any is as validateAny demands.
+func (c *stateChecker) checkAlternatives(r *queuedRequest) {
+	ok := c.subject("request", r.arrivalNumber)
+	for _, w := range r.requestedLocks {
+		ok(w.isAlternative == r.wantsAny(), "has both alternatives and other locks")
+		if w.isAlternative {
+			ok(w.needsGrant && w.mode == modeExclusive && !w.supersedes && !r.isPrepare(), "has a malformed alternative")
+			ok(HashNamespace(w.lock.namespace) == r.lease.HomeHash(), "has an alternative outside its home")
+		}
+	}
+}

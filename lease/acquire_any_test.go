@@ -1,0 +1,62 @@
+package lease
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestR40WaitsOfAlternatives(t *testing.T) {
+	s := formatScript{newScript(t), Format}
+	s.do("create reader", "acquire jobs/x:shared a oneshot", "acquire jobs/y b oneshot", "acquire jobs/z reader",
+		"acquire jobs/x,jobs/y any oneshot any wait=9s attempt=1/1", "acquire jobs/x:shared reader wait=9s attempt=1/2")
+	describe := func(o WaitListOptions) (text string) {
+		waits, _ := s.state.Waits(o)
+		for _, v := range waits {
+			text += fmt.Sprintf("%s:%s any=%t ahead=%t; ",
+				s.names[IDFromBytes(v.Queue[0].Lease)], v.Lock, v.Queue[0].Any, v.Ahead != nil)
+		}
+		return text
+	}
+	const all = "any:x any=true ahead=false; any:y any=true ahead=false; reader:x any=false ahead=false; "
+	if got := describe(WaitListOptions{Limit: 10}); got != all {
+		t.Errorf("the waits are %q, want %q", got, all)
+	}
+	// The request for any lock holds none, and the reader gets x as soon as b releases y.
+	if got := describe(WaitListOptions{Limit: 10, HoldersOnly: true}); got != "" {
+		t.Errorf("the waits that can be part of a deadlock are %q, want none", got)
+	}
+}
+
+// One release frees all 64 locks, whose grants exceed the budget of an entry many times.
+func TestR40LongQueuesAreServedInOrder(t *testing.T) {
+	const waiters = 3 * MaxLocksPerAcquire
+	var names []string
+	for i := range MaxLocksPerAcquire {
+		names = append(names, fmt.Sprint("jobs/", i))
+	}
+	s, all := formatScript{newScript(t), Format}, strings.Join(names, ",")
+	apply := func(line string) { s.state.Apply(1, 1, s.build(parseCall(t, line))) }
+	apply("acquire " + all + " holder oneshot")
+	for i := range waiters {
+		apply(fmt.Sprintf("acquire %s w%d oneshot any wait=9s attempt=1/%d", all, i, i+1))
+	}
+	apply("end holder")
+	if !s.state.HasUnfinishedWork() {
+		t.Fatal("one entry has granted all locks")
+	}
+	for i := range waiters {
+		for s.state.HasUnfinishedWork() {
+			apply("proceed")
+		}
+		name := fmt.Sprint("w", i)
+		held, _ := s.state.RemoteLease(s.leases[name], "")
+		if len(held) != 1 || held[0].Lock != fmt.Sprint(i%MaxLocksPerAcquire) {
+			t.Fatalf("%s holds %v, want only lock %d", name, held, i%MaxLocksPerAcquire)
+		}
+		apply("end " + name)
+	}
+	if err := s.state.Check(); err != nil || s.state.Stats().Leases != 0 {
+		t.Errorf("at the end: %v, and %+v", err, s.state.Stats())
+	}
+}
