@@ -117,6 +117,9 @@ type Operation struct {
 	// Supersedes marks an acquire that cancels the waiting ones with the same mark. All sends with its Owner must be
 	// one request, so a client may retry it only with an IdempotencyKey.
 	Supersedes bool `json:"supersedes,omitempty"`
+	// IsAlternative marks one lock of an acquire for any lock. If the response names another, its outcome is unknown,
+	// since an earlier send may have been granted this one and taken back.
+	IsAlternative bool `json:"alternative,omitempty"`
 
 	// TTL is the time after CalledAt in which the lease certainly exists
 	// (ReliableDuration). For an acquire without an answer, it is the requested TTL.

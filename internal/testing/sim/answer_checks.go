@@ -39,6 +39,8 @@ type trackedAcquire struct {
 	calls            openCalls
 	firstSentAt      time.Duration
 	isWithdrawn      bool // a withdrawal was acknowledged, and no other request relies on the acquire
+	// alternatives are the locks of a request for any one of them, in its order.
+	alternatives []lockName
 	supersedingRequest
 }
 

@@ -119,6 +119,7 @@ func newCommand(r *users.Request) *leasepb.Command {
 
 func newAcquireCommand(r *users.Request) *leasepb.Command {
 	a, id := &leasepb.Acquire{WaitMs: r.Wait.Milliseconds(), Supersede: r.Supersedes}, leaseIDOf(r.Lease.ID)
+	a.Any = r.WantsAny()
 	if r.Lease.ID == "" {
 		a.OneShot = &leasepb.NewLease{Owner: r.Owner, TtlMs: r.Lease.TTL.Milliseconds()}
 	} else {
@@ -159,6 +160,7 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
 	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin || tracked.hasRenamedEntry
 	tracked.supersedes = r.Supersedes
+	tracked.alternatives = alternativesOf(cmd.GetAcquire())
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)
 }
 
@@ -198,8 +200,9 @@ func noteAnswer(r *users.Request, o *requestOutcome) {
 	switch {
 	case o.kind == history.OutcomeGranted:
 		r.Lease.ID = lease.IDFromBytes(o.result.Lease).String()
-		for i := range r.Operations {
-			op := &r.Operations[i]
+		granted := r.GrantedOperations(o.result.Grants[0].Lock)
+		for i := range granted {
+			op := &granted[i]
 			op.Lease, op.Token = r.Lease.ID, int64(o.result.Grants[i].Token)
 			op.TTL = history.ReliableDuration(o.result.WaitedMs, o.result.ExpiresInMs)
 			op.Answer.Slots = toHistorySlots(o.result.Grants[i].Slots, o.result.Grants[i].Resources)

@@ -361,6 +361,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		w.checkEvent(r, &o.Events[i])
 	}
 	w.checkPlacesTaken(o.Events)
+	w.checkAlternatives(r.fullState, o.Events)
 	w.noteOpenedSlots(r.fullState)
 	if f := cmd.GetForceRelease(); f != nil && o.Result.More && slices.ContainsFunc(o.Events, func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_FORCED }) {
 		w.lockHistories[lockName{f.Lock.Namespace, f.Lock.Lock}].partlyForcedAt = w.sim.now

@@ -206,7 +206,7 @@ func acquireBody(r *Request, single string) (path string, body any) {
 			AcquireOptions: options, RequestedMode: locks[0].RequestedMode, Supersede: r.Supersedes,
 		}
 	}
-	return "/v1/multilock/acquire", api.MultilockRequest{AcquireOptions: options, Locks: locks}
+	return "/v1/multilock/acquire", api.MultilockRequest{AcquireOptions: options, Locks: locks, Any: r.WantsAny()}
 }
 
 // releaseBody returns the path and the body of a release. single is the path for one lock.
@@ -280,14 +280,18 @@ func (r *Request) noteGrants(a *RESTAnswer, reliable time.Duration) {
 	isForRequest := func(g api.GrantedLock, op history.Operation) bool {
 		return g.Namespace == op.Namespace && g.Lock == op.Lock
 	}
-	if !slices.EqualFunc(grants, r.Operations, isForRequest) {
+	var granted []history.Operation
+	if len(grants) > 0 {
+		granted = r.GrantedOperations(grants[0].Lock)
+	}
+	if len(granted) == 0 || !slices.EqualFunc(grants, granted, isForRequest) {
 		r.Outcome = history.OutcomeUnknown
 		return
 	}
 	r.Outcome = history.OutcomeGranted
 	r.Lease.ID, r.Lease.Secret = a.LeaseID, a.Lease
-	for i := range r.Operations {
-		op := &r.Operations[i]
+	for i := range granted {
+		op := &granted[i]
 		op.Lease, op.TTL, op.Token = a.LeaseID, reliable, int64(grants[i].Token)
 		op.Answer.Slots = history.Slots{Numbers: grants[i].Slots.Items(), Resources: grants[i].Resources.Items()}
 	}

@@ -53,6 +53,8 @@ type Request struct {
 // OutcomeOf returns the outcome of one of the request's operations.
 func (r *Request) OutcomeOf(op *history.Operation) history.Outcome {
 	switch {
+	case op.IsAlternative && r.Outcome == history.OutcomeGranted && op.Token == 0:
+		return history.OutcomeUnknown
 	case !slices.Contains(r.NotHeld, history.HoldRef{Namespace: op.Namespace, Lock: op.Lock}):
 		return r.Outcome
 	case op.Answer.IsInParts:
@@ -109,6 +111,8 @@ func (u *User) Step() {
 	switch n := u.IntN(100); {
 	case n < 6:
 		u.DeployCommits(namespace)
+	case n < 11:
+		u.UseAnyLock(namespace)
 	case n < 50:
 		u.useOneShotLease(namespace)
 	case n < 80:
