@@ -9,7 +9,7 @@ import (
 func TestR40WaitsOfAlternatives(t *testing.T) {
 	s := formatScript{newScript(t), Format}
 	s.do("create reader", "acquire jobs/x:shared a oneshot", "acquire jobs/y b oneshot", "acquire jobs/z reader",
-		"acquire jobs/x,jobs/y any oneshot any wait=9s attempt=1/1", "acquire jobs/x:shared reader wait=9s attempt=1/2")
+		"acquire jobs/x,jobs/y job oneshot any wait=9s attempt=1/1", "acquire jobs/x:shared reader wait=9s attempt=1/2")
 	describe := func(o WaitListOptions) (text string) {
 		waits, _ := s.state.Waits(o)
 		for _, v := range waits {
@@ -18,7 +18,7 @@ func TestR40WaitsOfAlternatives(t *testing.T) {
 		}
 		return text
 	}
-	const all = "any:x any=true ahead=false; any:y any=true ahead=false; reader:x any=false ahead=false; "
+	const all = "job:x any=true ahead=false; job:y any=true ahead=false; reader:x any=false ahead=false; "
 	if got := describe(WaitListOptions{Limit: 10}); got != all {
 		t.Errorf("the waits are %q, want %q", got, all)
 	}

@@ -23,17 +23,26 @@ func encodeState(t *testing.T, s *State) []byte {
 // be readable, and give the same state.
 func TestRandomScripts(t *testing.T) {
 	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
-	for seed := first; seed != first+count && runRandomScript(t, seed, false); seed++ {
+	for seed := first; seed != first+count && runRandomScript(t, seed, scriptExtras{}); seed++ {
 	}
 }
 
 func TestRandomScriptsWithSlots(t *testing.T) {
 	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
-	for seed := first; seed != first+count && runRandomScript(t, seed, true); seed++ {
+	for seed := first; seed != first+count && runRandomScript(t, seed, scriptExtras{slots: true}); seed++ {
 	}
 }
 
-func runRandomScript(t *testing.T, seed uint64, withSlots bool) (ok bool) {
+func TestRandomScriptsWithAlternatives(t *testing.T) {
+	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
+	for seed := first; seed != first+count && runRandomScript(t, seed, scriptExtras{alternatives: true}); seed++ {
+	}
+}
+
+// scriptExtras are the kinds of requests that only some random scripts have.
+type scriptExtras struct{ slots, alternatives bool }
+
+func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 	r := rand.New(rand.NewPCG(seed, 7))
 	s := newScript(t)
 	defer func() {
@@ -59,7 +68,7 @@ func runRandomScript(t *testing.T, seed uint64, withSlots bool) (ok bool) {
 		}
 		limit := 1 + r.IntN(5)
 		permits := 1 + r.IntN(limit)
-		if withSlots && r.IntN(4) > 0 {
+		if with.slots && r.IntN(4) > 0 {
 			return l + pick(fmt.Sprintf(":slots:%d/%d", permits, limit), ":slots:1/5", ":pool:1/a+b+c", ":pool:2/a+b+c")
 		}
 		return fmt.Sprintf("%s:permit:%d/%d", l, permits, limit)
@@ -145,6 +154,9 @@ func runRandomScript(t *testing.T, seed uint64, withSlots bool) (ok bool) {
 		case 24:
 			line = fmt.Sprintf("cancel %s %s reason=%s hold=%d%s attempt=2/%d try=%d", pick(locks...), pick(local, remote),
 				pick("wait", "client", "node"), r.IntN(2), pick("", " numbered"), r.IntN(6), r.IntN(4))
+		}
+		if with.alternatives && r.IntN(4) == 0 {
+			line = "acquire " + pick("jobs/p,jobs/q ", "jobs/q,jobs/p ") + local + " oneshot any" + wait + key
 		}
 		s.command(line)
 		for range 50 {
