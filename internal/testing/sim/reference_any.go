@@ -9,6 +9,9 @@ import (
 
 // This file checks requests for any one of several locks (R40). That they overtake nobody follows from checkGrant.
 
+// reasonOtherLock is the reason of the event with which a granted request leaves its other queues.
+const reasonOtherLock = "other_lock"
+
 func alternativesOf(a *leasepb.Acquire) (names []lockName) {
 	if a.Any {
 		for _, l := range a.Locks {

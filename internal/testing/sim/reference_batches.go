@@ -204,7 +204,7 @@ type batchEffect struct {
 
 // checkBatchEffects requires that the operations that have succeeded in an entry, and no others, have their events, in
 // order. A release can also cause grants to waiters, which have other owners. Such a grant updates the locks of its
-// request that the lease holds already (R28).
+// request that the lease holds already (R28), or leaves the queues of its other alternatives (R40).
 func (w *referenceModel) checkBatchEffects(b *leasepb.Batch, want []batchEffect, events []lease.Event) {
 	var got []batchEffect
 	servedWaiters := make(map[lease.ID]bool)
@@ -214,7 +214,8 @@ func (w *referenceModel) checkBatchEffects(b *leasepb.Batch, want []batchEffect,
 		}
 	}
 	for _, e := range events {
-		isPartOfGrant := e.Type == leasepb.EventType_EVENT_ACQUIRED || e.Type == leasepb.EventType_EVENT_UPDATED
+		isPartOfGrant := e.Type == leasepb.EventType_EVENT_ACQUIRED || e.Type == leasepb.EventType_EVENT_UPDATED ||
+			e.Reason == reasonOtherLock
 		if !isPartOfGrant || !servedWaiters[e.Lease] {
 			got = append(got, batchEffect{e.Type, grantKey{lockName{e.Namespace, e.Lock}, e.Lease, e.Token}})
 		}
