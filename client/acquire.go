@@ -51,6 +51,7 @@ type acquisition struct {
 	options    Options         // with the client's defaults
 	wants      []Want
 	names      []api.LockName
+	anyOrder   []int // for AnyOf: the indexes of names, in the order of all its requests
 	plan       waitPlan
 	doubt      func() *undo // is set if a batch may have granted the lock; starts the undo, once
 
@@ -106,11 +107,14 @@ type acquireAnswer struct {
 func (c *Client) acquire(
 	ctx context.Context, g *generation, o Options, wants []Want, workDone <-chan struct{},
 ) (*Lock, error) {
-	if len(wants) == 0 {
+	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, options: o, wants: wants}
+	if err := a.expandAnyOf(); err != nil {
+		return nil, err
+	}
+	if len(a.wants) == 0 {
 		return nil, errors.New("lockd: no lock is named")
 	}
-	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, options: o, wants: wants}
-	for _, w := range wants {
+	for _, w := range a.wants {
 		name, err := ParseName(w.Name)
 		if err != nil {
 			return nil, err
@@ -183,7 +187,7 @@ func (a *acquisition) takeOrdinaryRoute() (*Lock, error) {
 }
 
 func (a *acquisition) describe(err error) error {
-	return fmt.Errorf("lockd: lock %s: %w", describeNames(a.names), err)
+	return fmt.Errorf("lockd: lock %s: %w", a.subject(), err)
 }
 
 // planWait plans a wait that ends with maxWait, and before the deadline of ctx.
@@ -278,6 +282,9 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	if err == nil {
 		if len(a.superseded) > 0 {
 			return nil, a.giveUp(<-a.superseded)
+		}
+		if err := a.checkGrant(answer.grant); err != nil {
+			return nil, a.giveUp(err)
 		}
 		isBatched := a.noteOrdinaryGrant(answer.grant)
 		if l := a.newLock(answer.grant, answer.sentAt, now, isBatched); l != nil {
@@ -382,7 +389,7 @@ func (a *acquisition) explain(reason error) error {
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
 func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
 	l := &Lock{
-		client: a.client, names: a.names, lease: grant.Lease, ttl: a.options.TTL, workDone: a.workDone,
+		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: a.options.TTL, workDone: a.workDone,
 		isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
@@ -391,8 +398,11 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, Want.allowsOtherHolders)
 	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl
-	l.tokens = tokensOf(grant, len(a.names))
+	l.tokens = tokensOf(grant, len(l.names))
 	l.setSlots(grant)
+	if a.wantsAny() {
+		l.resources = []string{l.names[0].Lock}
+	}
 	l.scope.Context = a.callerCtx
 	l.scope.leaseID, _, _ = strings.Cut(grant.Lease, ".")
 	l.ctx, l.cancel = context.WithCancelCause(&l.scope)

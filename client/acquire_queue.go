@@ -14,8 +14,8 @@ func (a *acquisition) attemptInTurn(plan waitPlan) (*Lock, error) {
 	if plan.requestWait == 0 || c.NoLocalQueue {
 		return a.attempt(plan)
 	}
-	if len(a.wants) == 1 && !a.wants[0].Resize { // a resize may be what the others wait for
-		seats, leave := c.crowd.seats.join(a.names[0], maxWaitsPerLock)
+	if (len(a.wants) == 1 || a.wantsAny()) && !a.wants[0].Resize { // a resize may be what the others wait for
+		seats, leave := c.crowd.seats.join(a.seatName(), maxWaitsPerLock)
 		defer leave()
 		if a.awaitSeat(seats, plan) {
 			defer func() { <-seats }()

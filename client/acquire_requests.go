@@ -21,13 +21,16 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 		}
 	}
 	needsOwnRoute := a.wants[0].Resize || a.supersedes() // a multi-lock can do neither
-	if len(a.names) == 1 && (survivesProxies(a.names[0]) || needsOwnRoute) {
+	if len(a.names) == 1 && !a.wantsAny() && (survivesProxies(a.names[0]) || needsOwnRoute) {
 		body := &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0], Supersede: a.supersedes()}
 		return newLockRequest(a.names[0], "acquire", a.key, body)
 	}
 	body := &api.MultilockRequest{AcquireOptions: options}
 	for i, name := range a.names {
 		body.Locks = append(body.Locks, api.RequestedLock{LockName: name, RequestedMode: modes[i]})
+	}
+	if a.wantsAny() {
+		body.Any, body.Locks = true, a.inAnyOrder(body.Locks)
 	}
 	return &Request{
 		Method: http.MethodPost, Path: "/v1/multilock/acquire", IdempotencyKey: a.key, Body: body,
@@ -144,6 +147,6 @@ func (a *acquisition) warnOfOutage(sentAt time.Duration, failure error, now time
 		a.servedAt = now
 	}
 	if !isSilent || a.servedAt <= sentAt {
-		a.client.warnOfOutage(a.servedAt, "lock "+describeNames(a.names), a.nodeErrs.explain(failure))
+		a.client.warnOfOutage(a.servedAt, "lock "+a.subject(), a.nodeErrs.explain(failure))
 	}
 }

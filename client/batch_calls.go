@@ -19,6 +19,9 @@ const maxBatchedNameBytes = 128 + 512
 // large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
 // own terms.
 func (a *acquisition) isBatchable() bool {
+	if a.wantsAny() {
+		return false
+	}
 	want := &a.wants[0]
 	if len(a.wants) > 1 || want.Resize || want.Pool.isSet || a.supersedes() || !a.options.hasTermsOf(a.client) {
 		return false

@@ -77,6 +77,27 @@ func ExamplePermit() {
 }
 
 // Each test gets a phone that no other test is using.
+func ExampleAnyOf() {
+	c := client.New()
+	ctx := context.Background()
+	repair, err := c.Lock(ctx, client.Exclusive("lab/pixel-7"))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer repair.Unlock()
+
+	l, err := c.Lock(ctx, client.AnyOf("lab/pixel-7", "lab/pixel-8"))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer l.Unlock()
+	fmt.Println("holding", l.Name(), "and testing on", l.Resources()[0])
+	// Output: holding lab/pixel-8 and testing on pixel-8
+}
+
+// A pool is one semaphore whose slots have names.
 func ExamplePool() {
 	c := client.New()
 	ctx := context.Background()

@@ -197,7 +197,7 @@ func describeNames(names []api.LockName) string {
 	return strings.Join(texts, ", ")
 }
 
-// Want is a lock that a client wants, and how. Exclusive, Shared, Permit and Pool make
+// Want is a lock that a client wants, and how. Exclusive, Shared, Permit, AnyOf and Pool make
 // the usual ones.
 type Want struct {
 	Name    string // "namespace/lock"; "lock" alone is in the namespace "default"
@@ -211,6 +211,8 @@ type Want struct {
 	Slots bool
 	// Pool names the resource of each slot. It implies ModePermit, Slots, and a Limit of its length.
 	Pool ResourceList
+	// anyOf has the names that AnyOf was called with.
+	anyOf ResourceList
 	// Supersede cancels the waiting call that also has it, which returns ErrSuperseded, and takes its place in the
 	// queue. A TryLock that is refused cancels nothing. It cannot be combined with other locks.
 	Supersede bool

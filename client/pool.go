@@ -10,15 +10,19 @@ import (
 	"lockd/api"
 )
 
-// Pool wants any free one of resources, such as test devices; Lock.Resources says which. All clients name the same
-// resources in the same order. Set Permits in the result to take several.
+// Pool wants any free one of resources; Lock.Resources says which. All clients name the same resources in the same
+// order, so prefer AnyOf for devices that come and go. Set Permits in the result to take several.
 func Pool(name string, resources ...string) Want {
+	return Want{Name: name, Mode: ModePermit, Permits: 1, Pool: newResourceList(resources)}
+}
+
+func newResourceList(resources []string) ResourceList {
 	var encoded []byte
 	for _, resource := range resources {
 		encoded = binary.BigEndian.AppendUint32(encoded, uint32(len(resource)))
 		encoded = append(encoded, resource...)
 	}
-	return Want{Name: name, Mode: ModePermit, Permits: 1, Pool: ResourceList{isSet: true, encoded: string(encoded)}}
+	return ResourceList{isSet: true, encoded: string(encoded)}
 }
 
 // ResourceList names the resource of each slot of a pool. The function Pool makes one, and the zero value is no pool.
@@ -60,7 +64,8 @@ func (l ResourceList) check() error {
 // named.
 func (l *Lock) Slots() []int { return slices.Clone(l.slots) }
 
-// Resources returns the resource of each permit of a Pool, in the same order as Slots.
+// Resources returns the resource of each permit of a Pool, in the same order as Slots. After AnyOf, it returns the
+// name of the granted lock without its namespace.
 func (l *Lock) Resources() []string { return slices.Clone(l.resources) }
 
 func (l *Lock) setSlots(grant *api.Grant) {

@@ -51,7 +51,8 @@ func (a *acquisition) withdraw(ctx context.Context) error {
 	if err != nil || grant.Lease == "" {
 		return err
 	}
-	return a.client.release(ctx, a.names, tokensOf(grant, len(a.names)), grant.Lease, 0)
+	names := a.grantedNames(grant)
+	return a.client.release(ctx, names, tokensOf(grant, len(names)), grant.Lease, 0)
 }
 
 // findLateGrant asks for the locks without waiting. A refusal proves that the key has

@@ -55,6 +55,11 @@ export interface RequestOptions {
   signal?: AbortSignal;
   /** Default: "exclusive". */
   mode?: "exclusive" | "shared";
+  /**
+   * Takes only one of up to 64 exclusive locks of one namespace: a random free one, or else the first that becomes
+   * free. See `Lock.name` and `Lock.resource`.
+   */
+  any?: boolean;
   /** Do not wait: if the lock is held, the callback gets null. */
   ifAvailable?: boolean;
   /** Reject with a LockHeldError after waiting for this long. 0 does not wait. Default: no limit. */
@@ -105,7 +110,7 @@ export type Mode = "exclusive" | "shared" | "permit";
 export interface Lock {
   /** The first of `names`. */
   readonly name: string;
-  /** The names as they were requested. */
+  /** The names as they were requested. With the option `any`, only the granted one. */
   readonly names: readonly string[];
   readonly mode: Mode;
   /** The fencing token of the first lock. It is greater than the tokens of all earlier holders. */
@@ -118,7 +123,7 @@ export interface Lock {
   readonly slots: readonly number[];
   /** The first of `resources`. */
   readonly resource: string | undefined;
-  /** With the option `pool`, the name of each of `slots`. */
+  /** With the option `pool`, the name of each of `slots`. With `any`, the lock's name without its namespace. */
   readonly resources: readonly string[];
   /**
    * Aborts when the work must stop: the lock is lost or released, or the client is closed. `aborted`, `reason` and
@@ -160,6 +165,8 @@ export interface Waiter {
   waited_ms: number;
   metadata?: Record<string, string>;
   supersede?: boolean;
+  /** The request leaves this queue if it gets another lock first. */
+  any?: boolean;
 }
 
 /** The request that has superseded another. */

@@ -29,6 +29,7 @@ import codecs
 import collections
 import contextlib
 import contextvars
+import copy
 import errno
 import functools
 import gc
@@ -324,13 +325,15 @@ class Client:
         self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0,
+        hold: float = 0, any: bool = False,
     ):
         """Take a lock, or several at once, and return a Lock for a with statement.
 
         names    are such as "jobs/nightly": a namespace and a lock. "nightly" alone is
                  "default/nightly". Several locks are granted all or none, so clients that take
                  them together cannot deadlock.
+        any      takes only one of up to 64 exclusive locks of one namespace: a random free one, or
+                 else the first that becomes free. See Lock.name and Lock.resource.
         wait     is how many seconds to wait while others hold the lock: None for ever, 0 not at
                  all. Clients get a lock in the order in which they came. LockHeld is raised when
                  the time is over, and LockdError if no node has answered for 10 seconds more.
@@ -351,7 +354,7 @@ class Client:
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
-            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
+            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         )
         return Lock._take(self, want, on_lost, _is_with_next(sys._getframe().f_back))
@@ -361,7 +364,7 @@ class Client:
         limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0,
+        hold: float = 0, any: bool = False,
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
@@ -370,7 +373,7 @@ class Client:
         if not names:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
-            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool,
+            self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
             supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
@@ -698,6 +701,9 @@ class Lock:
     slots has the slot of each permit in ascending order, and resources their names in the pool. With
     several locks, those of each lock follow each other in the order of the names. slot and resource
     are the first ones. Unless the call asked for them, the lists are empty and the others are None.
+
+    name is "namespace/lock" of the first lock. With any=True, it is the lock of the latest grant,
+    and resource is its name without the namespace.
     """
 
     def __init__(
@@ -796,6 +802,7 @@ class Lock:
             grant = self._client._await(outcomes)
             # In this order, a thread that passes check() cannot read the token of an earlier grant.
             self.tokens, self.token = grant.tokens, grant.tokens[0]
+            self.name = grant.name
             self.slots, self.slot = grant.slots, next(iter(grant.slots), None)
             self.resources, self.resource = grant.resources, next(iter(grant.resources), None)
             self._grant = grant
@@ -1623,9 +1630,13 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
+        any: bool = False,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
-        self.description = ", ".join("/".join(name) for name in self.names)
+        self.is_any = bool(any)
+        if any:
+            self.names = list(dict.fromkeys(self.names))  # lists of devices may overlap
+        self.description = ("any of " if any else "") + ", ".join("/".join(name) for name in self.names)
         self.namespace = self.names[0][0] if self.names else ""
         self.wait = math.inf if wait is None else wait
         self.ttl = client._ttl if ttl is None else ttl
@@ -1638,6 +1649,8 @@ class _Want:
             raise ValueError("hold must be from 0 to %d seconds" % _MAX_TTL)
         if self.ttl < 1 and hold > self.ttl:  # the cluster would see it only after the grant
             raise ValueError("ttl must be at least a second")
+        if any and (shared or supersede or slots or (limit, permits, pool) != (None, None, None)):
+            raise ValueError("any takes one exclusive lock, so it excludes other modes, supersede and rank")
         if supersede and len(names) != 1:
             raise ValueError("supersede needs a single lock")
         mode = "shared" if shared else "exclusive" if limit is None and pool is None else "permit"
@@ -1646,12 +1659,14 @@ class _Want:
         self.body = {"ttl": _format_duration(max(self.ttl, hold)), "owner": self.owner, **_metadata_terms(metadata)}
         if supersede:
             self.body["supersede"] = True
-        if supersede or _fits_in_path(self.names):  # multi-locks cannot supersede
+        if supersede or not any and _fits_in_path(self.names):  # multi-locks cannot supersede
             self.path = _route(*self.names[0], "/acquire")
             self.body.update(terms)
         else:
             self.path = "/v1/multilock/acquire"
             self.body["locks"] = [dict(terms, namespace=namespace, lock=lock) for namespace, lock in self.names]
+        if any:
+            self.body["any"] = True
 
     @classmethod
     def of_request(cls, client: Client, description: str, path: str, body: dict, wait: "float | None") -> "_Want":
@@ -1664,6 +1679,24 @@ class _Want:
             names = [namespace + "/" + dict(urllib.parse.parse_qsl(query)).get("lock", lock)]
         want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
         want.description, want.path, want.body = description, route + "acquire" + mark + query, body
+        return want
+
+    def shuffled(self) -> "_Want":
+        """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
+        if not self.is_any:
+            return self
+        want, locks = copy.copy(self), self.body["locks"]
+        # The program may have seeded the generator of the module random, in the same way on all hosts.
+        want.body = dict(self.body, locks=random.SystemRandom().sample(locks, len(locks)))
+        return want
+
+    def narrowed(self, grant: dict) -> "_Want":
+        """Return a _Want that names only the locks of a grant."""
+        if not self.is_any:
+            return self
+        want = copy.copy(self)
+        want.names = [(granted["namespace"], granted["lock"]) for granted in grant["grants"]]
+        want.description = ", ".join("/".join(name) for name in want.names)
         return want
 
     def message(self, key: str, wait: float) -> _Message:
@@ -1693,7 +1726,7 @@ class _Wait(_CallerJob):
     ) -> None:
         """user is the first of _Grant._users."""
         super().__init__(client, on_done)
-        self.want = want
+        self.want = want.shuffled()
         self.wait = wait
         self.end = _clock() + wait
         self.user = user
@@ -1708,10 +1741,11 @@ class _Wait(_CallerJob):
             self.join_line()
         elif self.wait <= 0:
             self.try_now()
-        elif len(self.want.names) != 1:
+        elif len(self.want.names) != 1 and not self.want.is_any:
             self.wait_at_cluster()
         else:
-            self.set_part("seat", self.engine.seats.enter(self.want.names[0], self.guarded(self.wait_at_cluster)))
+            locks = frozenset(self.want.names)  # behind a call with other locks, it could miss a free one
+            self.set_part("seat", self.engine.seats.enter(locks, self.guarded(self.wait_at_cluster)))
             if not self.parts["seat"].is_inside:
                 self.set_timer("end", self.end, self.try_now)
 
@@ -2142,7 +2176,7 @@ class _Withdrawal(_Job):
 
     def release_if_granted(self, answer: "dict | Exception") -> None:
         if isinstance(answer, dict) and "lease" in answer:
-            messages = _release_messages(self.want.names, _tokens_of(answer), answer["lease"], 0)
+            messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], 0)
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
             self.finish(answer)
@@ -2342,9 +2376,13 @@ class _Grant:
     """One grant of a Lock, with its lease. Once it is lost or released, it is never held again."""
 
     def __init__(self, client, want, sent_at, grant, user):
+        want = want.narrowed(grant)
+        self.name = "/".join(want.names[0])
         self.tokens = _tokens_of(grant)
         self.slots = [slot for g in grant.get("grants", [grant]) for slot in g.get("slots", [])]
         self.resources = [name for g in grant.get("grants", [grant]) for name in g.get("resources", [])]
+        if want.is_any:
+            self.resources = [want.names[0][1]]
         self._client = client
         self._want = want
         self._description = want.description
@@ -3269,6 +3307,8 @@ def _error_of(status, problem):
         name = successor.get("owner") or successor.get("lease_id")
         return Superseded('superseded by "%s"' % name if name else "superseded by a newer request", problem, status)
     text = problem.get("detail") or code or "status %d from something that is not lockd" % status
+    if problem.get("field") == "any":  # an older node says only that it does not know the member
+        text = "any one of several locks needs data format 7: " + text
     kind = LockLost if code in ("lease_not_found", "not_holder") else LockdError
     return kind(text, problem, status)
 

@@ -86,6 +86,7 @@ class Client:
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
+        any: bool = ...,
     ) -> Lock:
         ...
 
@@ -105,6 +106,7 @@ class Client:
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
+        any: bool = ...,
     ) -> Mutex:
         ...
 
@@ -131,6 +133,7 @@ class Client:
 
 
 class Lock:
+    name: str
     token: int
     tokens: list[int]
     slot: int | None
@@ -208,6 +211,7 @@ class _Want:
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
+        any: bool = ...,
     ) -> None:
         ...
 
@@ -243,6 +247,7 @@ class _Wait(_CallerJob):
 
 
 class _Grant:
+    name: str
     tokens: list[int]
     slots: list[int]
     resources: list[str]

@@ -107,6 +107,7 @@ class Client:
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
         hold: float = 0,
+        any: bool = False,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -118,7 +119,7 @@ class Client:
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
-            pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         ))
 
     async def acquire(
@@ -135,6 +136,7 @@ class Client:
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
         hold: float = 0,
+        any: bool = False,
         on_lost: Callable[[HeldLock], object] | None = None,
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
@@ -144,7 +146,7 @@ class Client:
         """
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
-            pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
         ))
         return await block.acquire(on_lost)
 
@@ -266,11 +268,12 @@ class Lock:
     """A lock that a block holds, or several that were taken together. Any task or thread may use it.
 
     token is the fencing token, which is greater than those of all earlier holders. tokens has one for each lock, in the
-    order of their names. slot, slots, resource and resources are those of lockd.Lock.
+    order of their names. name, slot, slots, resource and resources are those of lockd.Lock.
     """
 
     def __init__(self, lock: lockd._Grant) -> None:
         self._lock = lock
+        self.name: str = lock.name
         self.token: int = lock.tokens[0]
         self.tokens: list[int] = lock.tokens
         self.slot: int | None = next(iter(lock.slots), None)

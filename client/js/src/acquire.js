@@ -78,7 +78,7 @@ class Acquisition {
 
   /** @private */
   get action() {
-    return `lock ${this.want.names.join(", ")}`;
+    return `lock ${this.want.anyOrder ? "any of " : ""}${this.want.names.join(", ")}`;
   }
 
   /**
@@ -133,7 +133,9 @@ class Acquisition {
       const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/acquire?lock=${encodeURIComponent(lock)}`;
       return { ...common, path, body: { ...terms, ...options, supersede } };
     }
-    const body = { locks: locks.map((name) => ({ ...name, ...terms })), ...options };
+    const { anyOrder } = this.want;
+    const any = anyOrder && true; // older nodes refuse the member even if it is false
+    const body = { locks: (anyOrder || locks).map((name) => ({ ...name, ...terms })), any, ...options };
     return { ...common, path: "/v1/multilock/acquire", body };
   }
 

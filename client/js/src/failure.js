@@ -10,6 +10,7 @@ const { describeNode } = require("./nodes");
  * @typedef {object} Problem
  * @property {string} [code]
  * @property {string} [detail]
+ * @property {string} [field]
  * @property {number} [retry_after_ms]
  * @property {string} [quota]
  * @property {string} [needs]
@@ -35,6 +36,9 @@ class Failure {
     this.wasSent = wasSent;
     this.code = problem.code || "";
     this.detail = problem.detail || this.code;
+    if (problem.field === "any") { // an older node says only that it does not know the member
+      this.detail = `any one of several locks needs data format 7: ${this.detail}`;
+    }
     this.retryAfterMs = problem.retry_after_ms || 0;
     /** Whether the node has not responded in time. */
     this.isSilence = false;

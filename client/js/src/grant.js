@@ -1,5 +1,6 @@
 "use strict";
 
+const { narrowed } = require("./any");
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
@@ -15,6 +16,7 @@ const { FailureLog } = require("./failure");
  * @property {string} [heldLeases] see scope.js
  * @property {string[]} names as the caller wrote them
  * @property {LockName[]} locks
+ * @property {LockName[]} [anyOrder] if any one of the locks will do: their order in all requests of the call
  * @property {import("../lockd").Mode} mode
  * @property {number} [limit]
  * @property {number} [permits]
@@ -69,13 +71,17 @@ class Grant {
 
   /**
    * Returns null unless the response grants exactly the wanted locks.
-   * @param {Want} want
+   * @param {Want} asked
    * @param {import("./transport").Outcome} outcome of an acquire
    * @returns {Grant | null}
    */
-  static from(want, { body, sentAt }) {
+  static from(asked, { body, sentAt }) {
     const { lease, grants = [body] } = body; // the route for one lock has no list
     if (typeof lease !== "string" || !Array.isArray(grants)) {
+      return null;
+    }
+    const want = asked.anyOrder ? narrowed(asked, grants) : asked;
+    if (!want) {
       return null;
     }
     const granted = want.locks.map(({ namespace, lock }) => {
@@ -87,7 +93,7 @@ class Grant {
     }
     const grant = new Grant(want, lease, locks);
     grant.slots = granted.flatMap((entry) => entry.slots || []);
-    grant.resources = granted.flatMap((entry) => entry.resources || []);
+    grant.resources = want.anyOrder ? [locks[0].lock] : granted.flatMap((entry) => entry.resources || []);
     grant.extend(sentAt, body);
     return grant;
   }

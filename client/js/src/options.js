@@ -61,6 +61,7 @@ const CLIENT_OPTIONS = {
 const REQUEST_OPTIONS = {
   signal,
   mode: [(value) => value === "exclusive" || value === "shared", '"exclusive" or "shared"'],
+  any: flag,
   ifAvailable: flag,
   waitMs: [(value) => typeof value === "number" && value >= 0, "0 or more milliseconds"],
   limit: count,

@@ -1,6 +1,7 @@
 "use strict";
 
 const { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry } = require("./acquire");
+const { seatOf } = require("./any");
 const { now } = require("./clock");
 const { LockHeldError } = require("./errors");
 const { FailureLog } = require("./failure");
@@ -22,8 +23,8 @@ async function acquireInTurn(environment, want, signal) {
   if (want.waitMs === 0) {
     return tryInTurn(environment, want, end, signal);
   }
-  const [{ namespace, lock }] = want.locks;
-  const seat = want.locks.length === 1 ? crowd.seats.enter(`${namespace}/${lock}`) : null;
+  const seatName = seatOf(want);
+  const seat = seatName === null ? null : crowd.seats.enter(seatName);
   if (seat && !seat.isInside && !(await withTimeout(want.waitMs, signal, (bounded) => seat.admitted(bounded)))) {
     seat.leave();
     return tryInTurn(environment, want, end, signal); // which shows who holds the lock, or that no node responds

@@ -4,6 +4,7 @@ const dns = require("node:dns");
 const os = require("node:os");
 const path = require("node:path");
 const { parseAddresses } = require("./addresses");
+const { shuffled } = require("./any");
 const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { ClusterCheck } = require("./cluster");
@@ -127,6 +128,9 @@ class Session {
       metadata: metadata && { ...metadata },
       heldLeases: heldLeases(),
     };
+    if (options.any) {
+      return acquireInTurn(this.environment, shuffled(want), signal);
+    }
     return supersede ? this.supersedeOrder.acquire(want, signal) : acquireInTurn(this.environment, want, signal);
   }
 
