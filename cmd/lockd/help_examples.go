@@ -18,7 +18,7 @@ lockd run --hold 1h -E 0 nightly -- ./report
 lockd run --limit 3 downloads -- ./download
 # Take any free GPU, or any free phone.
 lockd run --limit 4 gpus -- sh -c 'CUDA_VISIBLE_DEVICES=${LOCKD_SLOT:?} ./train'
-lockd run --pool pixel-7,pixel-8 phones -- sh -c './test --device "$LOCKD_RESOURCE"'
+lockd run --any lab/pixel-7 lab/pixel-8 -- sh -c './test --device "$LOCKD_RESOURCE"'
 # Of the deploys that wait, run only the newest.
 lockd run --latest -E 0 production -- ./deploy
 # Hold two locks.

@@ -8,7 +8,8 @@ import (
 )
 
 const acquireHelp = `Acquire locks, all or none, and print their lease. Renew the lease with lockd keepalive before its
-TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE.
+TTL runs out, and release it with lockd release. Both read it from LOCKD_LEASE. With --any, only one
+of the locks is acquired: standard error names it, or "grants" with --output json.
 
 Assign the variable first and export it in a separate command: export always succeeds, so it would
 hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is not an error,
@@ -38,8 +39,9 @@ var runExitStatuses = [][]string{
 func runHelp() string {
 	text := `Acquire locks, all or none, run a command, and release them when it exits. lockd renews the locks
 while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
-the namespace "default". The command gets the fencing token in LOCKD_FENCING_TOKEN, the number of
-its permit in LOCKD_SLOT, and its resource of --pool in LOCKD_RESOURCE.
+the namespace "default". The command gets the fencing token in LOCKD_FENCING_TOKEN, and the number
+of its permit in LOCKD_SLOT. With --any, it gets only one of the locks, and LOCKD_RESOURCE has that
+lock's name without the namespace.
 
 lockd run exits with the command's status, or with one of these:
 `

@@ -35,6 +35,7 @@ type lockOptions struct {
 	shared   bool
 	limit    int
 	permits  int
+	anyOne   bool
 	pool     poolValue
 	latest   bool
 	ttl      time.Duration
@@ -48,6 +49,8 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.VarP(&o.maxWait, "wait", "w",
 		"maximum `time` to wait for the lock, such as 10m, or in seconds; 0: do not wait; default: no limit")
 	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
+	f.BoolVar(&o.anyOne, "any", false,
+		"take any free one of the named locks, which are in one namespace, instead of all")
 	f.IntVar(&o.limit, "limit", 0,
 		"use the lock as a semaphore with this `number` of permits; the most recent limit applies")
 	f.IntVar(&o.permits, "permits", 1, "`number` of permits to take, with --limit or --pool")
@@ -64,7 +67,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
-	cmdline.RecordUses(f, "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
+	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
 	o.nodes.bindFlags(f)
 }
 
@@ -99,6 +102,9 @@ func (o *lockOptions) check(names []string) error {
 		if _, err := client.ParseName(name); err != nil {
 			return cli.UsageError{Err: err}
 		}
+	}
+	if err := o.checkAny(names); err != nil {
+		return err
 	}
 	switch {
 	case o.noWait && o.maxWait.Duration != 0:
@@ -181,6 +187,9 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 		return nil, err
 	}
 	ctx = withInheritedLeases(ctx)
+	if o.anyOne {
+		return o.lockAny(ctx, c, names, report)
+	}
 	if o.latest && len(names) == 1 {
 		return o.lockLatest(ctx, c, names[0], report)
 	}
@@ -265,8 +274,12 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		brokenPipe := make(chan os.Signal, 1)
 		signal.Notify(brokenPipe, syscall.SIGPIPE)
 		defer signal.Stop(brokenPipe)
+		if o.anyOne && out.output != "json" { // standard output has only the lease
+			report("acquired " + l.Name())
+		}
 		var textErr error
-		jsonErr := out.print(grantOf(l, line.Args), func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
+		grant := grantOf(l, o.grantedNames(l, line.Args))
+		jsonErr := out.print(grant, func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
 		if err := cmp.Or(textErr, jsonErr); err != nil {
 			return errors.Join(err, l.Unlock()) // else the lease is lost
 		}

@@ -29,11 +29,12 @@ func warnOfSlips(line *cli.Call, names []string) {
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	warnOfFlagsBetween(line, names)
 	warnOfCommandWords(line, names)
+	warnOfCommasInAny(line, names)
 }
 
 func warnOfFlagsBetween(line *cli.Call, names []string) {
 	isBetween := func(u cmdline.FlagUse) bool { return u.ArgsBefore > 0 && u.ArgsBefore < len(names) }
-	for _, flag := range []string{"shared", "exclusive", "limit", "permits", "pool"} {
+	for _, flag := range []string{"any", "shared", "exclusive", "limit", "permits", "pool"} {
 		if slices.ContainsFunc(cmdline.Uses(line.Flags, flag), isBetween) {
 			cmdline.Warnf(line.Stderr,
 				"--%s applies to all locks (%s); put it before them, or take each lock with its own command",

@@ -43,7 +43,8 @@ func TestGeneratedRunVariables(t *testing.T) {
 		"LOCKD_LEASE":         "the lease, a secret that proves who holds the lock",
 		"LOCKD_TOKEN":         "also the fencing token, unless the variable already holds an access token",
 		slotVariable:          "with `--limit` or `--pool`: the slot of each permit, from 0",
-		resourceVariable:      "with `--pool`: the resource of each permit",
+		resourceVariable: "with `--any`: the lock's name without the namespace; " +
+			"with `--pool`: the resource of each permit",
 	}
 	held := &heldLocks{tokens: []uint64{1}, slots: []int{0}, resources: []string{"a"}}
 	var o runOptions

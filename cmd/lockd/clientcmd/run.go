@@ -152,7 +152,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	}
 	var held *heldLocks
 	err = s.Prepare(func(ctx context.Context) (err error) {
-		if held, err = o.borrowLocks(ctx, c, outerRuns, names); held == nil && err == nil {
+		if o.anyOne {
+			held, err = o.takeAny(ctx, c, outerRuns, names, report)
+		} else if held, err = o.borrowLocks(ctx, c, outerRuns, names); held == nil && err == nil {
 			held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
 				return o.acquireLocks(ctx, c, names, report)
 			})
@@ -174,6 +176,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		}
 		return o.lockError(err, exitRunFailed)
 	default:
+		names = held.names
 		limits := supervisor.Limits{
 			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime.Duration, IsNested: held.isBorrowed,
 			LeavesDaemons: o.close, Report: report,
@@ -203,6 +206,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 
 // heldLocks are the locks under which the command runs.
 type heldLocks struct {
+	names      []string // with --any, only the granted one
 	lease      string
 	tokens     []uint64
 	slots      []int
@@ -228,8 +232,8 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 		return "no node has renewed the lock"
 	}
 	return &heldLocks{
-		lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(), resources: l.Resources(),
-		remaining: remaining, whyEnding: whyEnding, release: l.Unlock,
+		names: o.grantedNames(l, names), lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(),
+		resources: l.Resources(), remaining: remaining, whyEnding: whyEnding, release: l.Unlock,
 	}, nil
 }
 

@@ -184,12 +184,15 @@ func (o *runOptions) borrowLocks(ctx context.Context, c *client.Client, runs []o
 	if blocking < 0 {
 		return nil, nil
 	}
-	name := inherited[blocking].name
+	return nil, newNotBorrowableError(inherited[blocking].name, refusal)
+}
+
+func newNotBorrowableError(name api.LockName, refusal error) error {
 	err := fmt.Errorf("%w: %s/%s, %w: %w", client.ErrHeld, name.Namespace, name.Lock, errNotBorrowable, refusal)
 	if !errors.Is(refusal, supervisor.ErrBorrowed) {
 		err = fmt.Errorf("%w\nif the holder does not wait for this run, unset %s to queue behind it", err, leaseVariable)
 	}
-	return nil, err
+	return err
 }
 
 // isBlockedBy reports whether this run could not acquire a lock as long as the outer run holds it.
@@ -255,6 +258,7 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 			}
 			borrowed = append(borrowed, giveBack)
 		}
+		held.names = append(held.names, fullName(l.name))
 		held.tokens = append(held.tokens, l.holder.Token)
 		held.slots = append(held.slots, l.holder.Slots[:min(o.permits, len(l.holder.Slots))]...)
 		held.resources = append(held.resources, l.holder.Resources[:min(o.permits, len(l.holder.Resources))]...)
