@@ -44,6 +44,10 @@ var scenarios = []scenario{
 	{name: "proxy-times-out", run: proxyTimesOut},
 	{name: "one-address-left", run: oneAddressLeft},
 	{name: "decoding-proxy", run: decodingProxy},
+	{name: "any", run: anyOne},
+	{name: "any-is-shuffled", run: anyIsShuffled},
+	{name: "any-cancelled", run: anyCancelled},
+	{name: "any-at-older-node", run: anyAtOlderNode},
 	{name: "slots", run: slots},
 	{name: "pool", run: pool},
 	{name: "superseded", run: superseded},
@@ -180,17 +184,21 @@ func cancelledWait(s *scene) {
 }
 
 // A wait is cancelled while its grant is on the way. Nobody has to wait for the TTL of that grant.
-func cancelledAsGranted(s *scene) { s.cancelAsGranted(noFault) }
+func cancelledAsGranted(s *scene) {
+	s.cancelAsGranted(noFault, adapter.Acquire(adapter.Forever, s.lock))
+}
 
 // The same holds at nodes that have no withdrawals.
-func cancelledAtOlderNode(s *scene) { s.cancelAsGranted(refuseWithdrawals) }
+func cancelledAtOlderNode(s *scene) {
+	s.cancelAsGranted(refuseWithdrawals, adapter.Acquire(adapter.Forever, s.lock))
+}
 
-func (s *scene) cancelAsGranted(node fault) {
+func (s *scene) cancelAsGranted(node fault, acquire adapter.Command) {
 	g := newGate()
 	s.proxy.inject(func(r request, forward handler) (response, error) {
 		return g.withhold(r, func(r request) (response, error) { return node(r, forward) })
 	})
-	call := s.startClient(longTTL).Begin(adapter.Acquire(adapter.Forever, s.lock))
+	call := s.startClient(longTTL).Begin(acquire)
 	s.await("the cluster has granted the lock", func() bool { return s.isHeldByClient(s.lock) })
 	call.Cancel()
 	s.await("the client has given up", func() bool { return g.abandoned.Load() || call.IsDone() })

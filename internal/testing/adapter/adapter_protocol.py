@@ -25,7 +25,7 @@ def read_commands() -> Iterator[dict[str, Any]]:
 
 def options_of(command: dict[str, Any]) -> dict[str, Any]:
     """Return the keyword arguments of Client.lock for an acquire."""
-    names = ("limit", "pool", "permits", "supersede", "owner", "metadata")
+    names = ("any", "limit", "pool", "permits", "supersede", "owner", "metadata")
     options = {name: command[name] for name in names if name in command}
     times = {name: command[name + "_ms"] / 1000 for name in ("wait", "ttl", "hold") if name + "_ms" in command}
     return dict(options, **times, slots="limit" in command)

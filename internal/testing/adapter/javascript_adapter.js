@@ -8,7 +8,7 @@ const { Client, LockHeldError, LockLostError, SupersededError } = require("../..
 
 /** @typedef {{wait_ms?: number, limit?: number, pool?: string[], permits?: number, supersede?: boolean}} Terms */
 /** @typedef {{owner?: string, ttl_ms?: number, hold_ms?: number, metadata?: Record<string, string>}} LeaseTerms */
-/** @typedef {{id: number, op: string, locks: string[], bare?: boolean, brief?: boolean}} Call */
+/** @typedef {{id: number, op: string, locks: string[], any?: boolean, bare?: boolean, brief?: boolean}} Call */
 /** @typedef {Call & Terms & LeaseTerms} Command */
 
 /**
@@ -45,7 +45,7 @@ async function hold(command) {
   attempts.set(id, ops);
   const options = {
     signal: controller.signal, limit, slots: limit !== undefined, pool, permits, supersede, owner, metadata,
-    waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms,
+    waitMs: command.wait_ms, ttlMs: command.ttl_ms, holdMs: command.hold_ms, any: command.any,
   };
   const work = async (/** @type {import("../../../client/js").Lock} */ lock) => {
     emit(id, "granted", { tokens: lock.tokens, slots: lock.slots, resources: lock.resources });

@@ -35,6 +35,8 @@ type Command struct {
 	Op Op  `json:"op"`
 	// Locks are names such as "jobs/nightly". OpState, OpLead and OpWatch have one.
 	Locks []string `json:"locks,omitempty"`
+	// Any makes an acquire take only one of the Locks.
+	Any bool `json:"any,omitempty"`
 	// WaitMillis limits the wait of an acquire. Nil means no limit, and 0 no wait.
 	WaitMillis *int64 `json:"wait_ms,omitempty"`
 	// Limit makes the locks of an acquire semaphores, and asks for slots. Pool asks for resources instead.

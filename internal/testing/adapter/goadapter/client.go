@@ -53,6 +53,9 @@ func (b *clientBackend) lock(ctx context.Context, command adapter.Command) (*cli
 	for _, name := range command.Locks {
 		wants = append(wants, wantOf(command, name))
 	}
+	if command.Any {
+		wants = []client.Want{client.AnyOf(command.Locks...)}
+	}
 	o := client.Options{
 		Owner: command.Owner, Metadata: command.Metadata,
 		TTL: time.Duration(command.TTLMillis) * time.Millisecond, Hold: time.Duration(command.HoldMillis) * time.Millisecond,

@@ -96,6 +96,9 @@ func (b *runBackend) arguments(command adapter.Command) []string {
 	if command.WaitMillis != nil {
 		terms = append(terms, "--wait", fmt.Sprint(*command.WaitMillis, "ms"))
 	}
+	if command.Any {
+		terms = append(terms, "--any")
+	}
 	if command.Limit > 0 {
 		terms = append(terms, "--limit", fmt.Sprint(command.Limit))
 	}
