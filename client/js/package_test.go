@@ -21,7 +21,7 @@ const readConfig = (lock) => console.log("read", lock.mode);
 const fetchIssues = (lock) => console.log("fetched", lock.mode);
 const transfer = (amount, tokens) => console.log("transferred", amount, tokens.length);
 const train = (slot) => console.log("trained on", slot);
-const runTests = (device) => console.log("tested on", device);
+const runTests = (device) => console.log("tested", ["pixel-7", "pixel-8", "iphone-15"].includes(device));
 const sendInvoices = () => console.log("invoiced");
 const connectTo = (address) => {
   if (address) {
@@ -82,7 +82,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 	t.Run("the examples run", func(t *testing.T) {
 		write("page.mjs", examples)
 		const rest = "read shared\nfetched permit\ntransferred 100 2\n" +
-			"trained on 0\ntested on pixel-7\ndeployed\nmigrated true\nthe leader is page.mjs on "
+			"tested true\ntrained on 0\ndeployed\nmigrated true\nthe leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
 		if want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\n" + rest; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)

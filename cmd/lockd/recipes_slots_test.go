@@ -9,21 +9,39 @@ import (
 
 func TestFreeDeviceRecipe(t *testing.T) {
 	h := newRecipeHost(t)
-	h.writeFile("train", "#!/bin/sh\necho \"gpu $CUDA_VISIBLE_DEVICES\"\n")
 	h.writeFile("test", "#!/bin/sh\necho \"$*\"\n")
-	recipe := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))[0]
-	if output := h.run(0, recipe); output != "gpu 0\n--device pixel-7\n" {
+	blocks := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))
+	job, repair := blocks[0], blocks[1]
+	other := patientClient(h.node)
+	if _, err := other.TryLock(t.Context(), client.Exclusive("lab/iphone-15")); err != nil {
+		t.Fatal(err)
+	}
+	h.run(0, repair)
+	if output := h.run(0, job); output != "--device pixel-8\n" {
+		t.Errorf("beside a job and a repair: %q", output)
+	}
+	if _, err := other.TryLock(t.Context(), client.Exclusive("lab/pixel-8")); err != nil {
+		t.Fatal(err)
+	}
+	h.run(0, "LOCKD_LEASE=$(cat pixel-7.lease) lockd release")
+	if output := h.run(0, job); output != "--device pixel-7\n" {
+		t.Errorf("after the repair: %q", output)
+	}
+}
+
+func TestFreeGPURecipe(t *testing.T) {
+	h := newRecipeHost(t)
+	h.writeFile("train", "#!/bin/sh\necho \"gpu $CUDA_VISIBLE_DEVICES\"\n")
+	recipe := blockTexts(t, 3, manual.Blocks(t, "docs/recipes.md", "A free GPU or test device"))[2]
+	if output := h.run(0, recipe); output != "gpu 0\n" {
 		t.Errorf("alone: %q", output)
 	}
 	gpu := client.Permit("gpus", 4)
 	gpu.Slots = true
-	other := patientClient(h.node)
-	for _, want := range []client.Want{gpu, client.Pool("phones", "pixel-7", "pixel-8", "iphone-15")} {
-		if _, err := other.TryLock(t.Context(), want); err != nil {
-			t.Fatal(err)
-		}
+	if _, err := patientClient(h.node).TryLock(t.Context(), gpu); err != nil {
+		t.Fatal(err)
 	}
-	if output := h.run(0, recipe); output != "gpu 1\n--device pixel-8\n" {
+	if output := h.run(0, recipe); output != "gpu 1\n" {
 		t.Errorf("beside another job: %q", output)
 	}
 }
