@@ -1,4 +1,4 @@
-# lockd as a static binary in an empty image. The builder stage needs a registry; a machine
+# lockd as a static binary in an almost empty image. The builder stage needs a registry; a machine
 # without one builds the binary on the host and puts it into the last stage alone.
 FROM golang:1.26 AS build
 # The image sets "local", which would ignore the patched toolchain that go.mod names.
@@ -7,14 +7,19 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/lockd ./cmd/lockd && mkdir -p /out/data
+RUN CGO_ENABLED=0 go build -trimpath -ldflags="-s -w" -o /out/lockd ./cmd/lockd
+RUN mkdir -p /out/data /out/root/usr/local/bin && mkdir -m 1777 /out/root/tmp && ln -s /lockd /out/root/usr/local/bin/
 
 FROM scratch
+COPY --from=build /out/root /
+# Nodes verify the issuers of JWTs with these CAs.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/lockd /lockd
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 VOLUME /data
 EXPOSE 8080 7080
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 # With LOCKD_CONTAINER, the default of --listen is 0.0.0.0:8080, which a published port can reach.
 ENV LOCKD_DATA_DIR=/data LOCKD_CONTAINER=true
 HEALTHCHECK --interval=2s --timeout=2s --start-period=20s --retries=5 CMD ["/lockd", "health"]

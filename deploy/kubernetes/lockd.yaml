@@ -51,7 +51,8 @@ spec:
             - name: LOCKD_CLUSTER
               value: lockd-0=lockd-0.lockd-nodes:7080,lockd-1=lockd-1.lockd-nodes:7080,lockd-2=lockd-2.lockd-nodes:7080
             - {name: LOCKD_ADVERTISE_LISTEN, value: "$(LOCKD_NAME).lockd-nodes.$(NAMESPACE).svc:8080"}
-            - {name: LOCKD_ALLOWED_HOSTS, value: "lockd,lockd.$(NAMESPACE),lockd.$(NAMESPACE).svc"}
+            - name: LOCKD_ALLOWED_HOSTS
+              value: lockd,lockd.$(NAMESPACE),lockd.$(NAMESPACE).svc,lockd.$(NAMESPACE).svc.cluster.local
             - {name: LOCKD_SECURE, value: "true"}
             - {name: LOCKD_PEER_CERT, value: /certificates/$(LOCKD_NAME).crt}
             - {name: LOCKD_PEER_KEY, value: /certificates/$(LOCKD_NAME).key}
@@ -89,7 +90,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: certificates, mountPath: /certificates, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: certificates
           secret: {secretName: lockd-certificates, defaultMode: 0440}
   volumeClaimTemplates:

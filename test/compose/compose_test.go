@@ -105,28 +105,28 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	awaitTargets(t, 3)
 }
 
-// buildLockdImage builds the image from a local binary and the last stage of the Dockerfile.
 func buildLockdImage(t *testing.T) {
 	t.Helper()
-	if builtImages[lockdImage] {
-		return
+	if !builtImages[lockdImage] {
+		buildLockdImageWithCA(t, lockdImage, nil)
 	}
-	dir := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(dir, "out", "data"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("CGO_ENABLED", "0")
-	run(t, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", filepath.Join(dir, "out", "lockd"), "./cmd/lockd")
-	dockerfile, err := os.ReadFile("../../Dockerfile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, last, found := strings.Cut(string(dockerfile), "\nFROM scratch\n")
+}
+
+// buildLockdImageWithCA builds the last stage of the Dockerfile. This machine stands for the first stage, with one more
+// CA among its own.
+func buildLockdImageWithCA(t *testing.T, tag string, ca []byte) {
+	t.Helper()
+	first, last, found := strings.Cut(manual.Read(t, "Dockerfile"), "\nFROM scratch\n")
 	if !found {
 		t.Fatal("the Dockerfile's last stage is not FROM scratch")
 	}
-	last = "FROM scratch\n" + strings.NewReplacer("--from=build ", "", "/out/", "out/").Replace(last)
-	buildImage(t, dir, lockdImage, last)
+	dir := t.TempDir()
+	for _, m := range regexp.MustCompile(`(?m)^RUN (.*/out/.*)$`).FindAllStringSubmatch(first, -1) {
+		run(t, "sh", "-ec", "umask 022; "+strings.ReplaceAll(m[1], "/out/", dir+"/out/"))
+	}
+	const addCA = `cp -L --parents --no-preserve=mode "$1" "$2"; printf %s "$3" >>"$2$1"`
+	run(t, "sh", "-ec", "umask 022; "+addCA, "sh", "/etc/ssl/certs/ca-certificates.crt", dir, string(ca))
+	buildImage(t, dir, tag, "FROM scratch\n"+strings.ReplaceAll(last, "--from=build ", ""))
 }
 
 // buildPrometheusImage builds the image from the binary of the Debian package.

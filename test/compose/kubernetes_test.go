@@ -91,7 +91,7 @@ func startPod(t *testing.T, dir, pod string) {
 	run(t, "bash", "-ec", fsGroup, "bash", volume)
 	run(t, "docker", slices.Concat([]string{
 		"run", "--detach", "--name", pod, "--hostname", pod, "--network", project,
-		"--network-alias", pod + ".lockd-nodes", "--volume", volume + ":/data",
+		"--network-alias", pod + ".lockd-nodes", "--volume", volume + ":/data", "--tmpfs", "/tmp",
 		"--read-only", "--user", "65532:65532", "--cap-drop", "ALL", "--publish", "127.0.0.1::8080",
 		"--volume", filepath.Join(dir, "secrets", "lockd-certificates") + ":/certificates:ro",
 	}, podEnvironment(t, pod), []string{lockdImage})...)
@@ -191,6 +191,12 @@ func TestPodsOfKubernetes(t *testing.T) {
 	status := run(t, "docker", "exec", "lockd-0", "/lockd", "status", "jobs/nightly")
 	if !strings.Contains(status, "survivor") {
 		t.Errorf("the lock was lost: %s", status)
+	}
+	for _, name := range []string{"lockd", "lockd.default", "lockd.default.svc", "lockd.default.svc.cluster.local"} {
+		run(t, "curl", "-fsS", "--noproxy", "*", "--connect-to", "::"+run(t, "docker", "port", "lockd-0", "8080"),
+			"--cacert", filepath.Join(dir, "certificates", "ca.crt"),
+			"--oauth2-bearer", run(t, "cat", filepath.Join(dir, "secrets", "lockd-metrics", "token")),
+			"https://"+name+":8080/metrics")
 	}
 	for _, pod := range pods {
 		if want := fmt.Sprintf("lockd_node_info{node=%q} 1", pod); !strings.Contains(scrapePod(t, dir, pod), want) {

@@ -44,7 +44,9 @@ func runOutside(t testing.TB, name string, args ...string) string {
 // making it takes a minute and needs the network. The soak makes a new one, with Debian's latest updates.
 func debianArchive(t testing.TB) string {
 	t.Helper()
-	args := []string{"--quiet", "--variant=essential", "--include=systemd-sysv", "--format=tar", "bookworm"}
+	args := []string{
+		"--quiet", "--variant=essential", "--include=systemd-sysv,ca-certificates", "--format=tar", "bookworm",
+	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatal(err)
@@ -257,6 +259,9 @@ func TestDebianPackage(t *testing.T) {
 	// The commands must create the user themselves. A minimal Debian has no userdel.
 	c.run("sh", "-c", "sed -i /^lockd:/d /etc/passwd /etc/group /etc/*shadow")
 	c.follow(manual.Blocks(t, "docs/install.md", "systemd without the package")[0])
+	if mode := c.run("stat", "--format", "%U %G %a", "/etc/lockd/lockd.yaml"); mode != "root lockd 640" {
+		t.Error("the configuration file, which can contain an invitation:", mode)
+	}
 	c.follow(start)
 	c.awaitReady("http://127.0.0.1:8080")
 }
