@@ -32,6 +32,15 @@ type Credentials struct {
 	// from LOCKD_TOKEN_FILE. A change is used within a second. A request that gets 401 is retried if the
 	// file has changed, and for 30 seconds after the expiry of a JWT.
 	AccessTokenFile string
+	// AccessTokenSource takes precedence over both. A request that gets 401 is retried as with a file.
+	AccessTokenSource TokenSource
+}
+
+// TokenSource supplies access tokens that change, such as the JWTs of a platform.
+type TokenSource interface {
+	// AccessToken returns the token for the next request, or "" to send none. It is called from many goroutines, also
+	// for renewals, so it must not block: get new tokens in the background, and return the last one meanwhile.
+	AccessToken() string
 }
 
 // CredentialsFromEnvironment returns what the variables of the command line say.
@@ -120,6 +129,9 @@ type fileToken struct {
 
 // accessToken returns the token for the next request, or "" if there is none.
 func (c *Client) accessToken() (string, error) {
+	if source := c.Credentials.AccessTokenSource; source != nil {
+		return source.AccessToken(), nil
+	}
 	file := c.Credentials.AccessTokenFile
 	if file == "" && c.Credentials.AccessToken == "" {
 		return "", nil
@@ -194,7 +206,7 @@ func isConfidential(u *url.URL) bool {
 // canAuthorizeAt reports whether the Client may send its access token to a node, or has
 // none.
 func (c *Client) canAuthorizeAt(node string) bool {
-	if c.Credentials.AccessToken == "" && c.Credentials.AccessTokenFile == "" {
+	if c.Credentials.AccessToken == "" && c.Credentials.AccessTokenFile == "" && c.Credentials.AccessTokenSource == nil {
 		return true
 	}
 	u, err := url.Parse(node)

@@ -31,14 +31,21 @@ func (e staleTokenError) Unwrap() error { return e.error }
 
 func isStaleToken(err error) bool { return errors.As(err, new(staleTokenError)) }
 
-// hasStaleToken reports whether a request was refused because of a token from the file, and a retry may have a better
-// one. It reads the file again.
+// hasStaleToken reports whether a request was refused because of a token from the file or the source, and a retry may
+// have a better one. It reads the file again.
 func (c *Client) hasStaleToken(resp *http.Response) bool {
-	if resp.StatusCode != http.StatusUnauthorized || c.Credentials.AccessTokenFile == "" || resp.Request == nil {
+	if resp.StatusCode != http.StatusUnauthorized || resp.Request == nil {
+		return false
+	}
+	read := c.readTokenFile
+	switch {
+	case c.Credentials.AccessTokenSource != nil:
+		read = c.accessToken
+	case c.Credentials.AccessTokenFile == "":
 		return false
 	}
 	sent := strings.TrimPrefix(resp.Request.Header.Get("Authorization"), "Bearer ")
-	if current, err := c.readTokenFile(); err == nil && current != sent {
+	if current, err := read(); err == nil && current != sent {
 		return true
 	}
 	return hasJustExpired(sent, time.Now())

@@ -134,7 +134,7 @@ func TestRecipesStop(t *testing.T) {
 	for _, tt := range []struct {
 		page, heading, pattern string
 		platform
-		lock string // "" if the job does not wait, and keeps its lock for a --hold
+		lock string // "" if the job has a --hold, or several locks to choose from
 	}{
 		{recipes, "A cron job on one of several hosts", `\*  (lockd.*)`, cronOperator, ""},
 		{recipes, "A systemd timer on one of several hosts", `ExecStart=(.*)\nKillMode=mixed`, serviceManager, ""},
@@ -143,6 +143,7 @@ func TestRecipesStop(t *testing.T) {
 		{recipes, "Terraform and OpenTofu with any backend", whole, ctrlC, "terraform/prod"},
 		{recipes, "A leader", whole, ctrlC, "leader"},
 		{recipes, "Hierarchical locks", `(lockd run .*)`, ctrlC, "db/shop"},
+		{recipes, "A free GPU or test device", `(?s)(.*lockd run --any.*)`, ctrlC, ""},
 		{recipes, "A rate limit", `(lockd run .*)`, ctrlC, ""},
 		{logins, "GitHub Actions", step, githubRunner, "deploy/shop"},
 		{logins, "GitLab CI", `script: (.*)`, gitlabRunner, "deploy/shop"},
@@ -152,7 +153,7 @@ func TestRecipesStop(t *testing.T) {
 			h := newRecipeHost(t)
 			script := findInBlocks(t, tt.page, tt.heading, tt.pattern)
 			script = strings.NewReplacer("/usr/local/bin", h.dir, ", ", " ").Replace(script)
-			for _, name := range []string{"report", "deploy", "terraform", "server", "backup", "send-sms", "import"} {
+			for name := range strings.FieldsSeq("report deploy terraform server backup test send-sms import") {
 				h.writeFile(name, stoppableProgram)
 			}
 			if tt.lock != "" {
@@ -194,12 +195,14 @@ func TestCancelledStepWithoutExec(t *testing.T) {
 	const run = "lockd run production -- touch deployed"
 	for name, script := range map[string]string{
 		"a command":       run + "; true",
+		"any lock":        "lockd run --any production staging -- touch deployed; true",
 		"a pipeline":      run + " | cat | cat; true",
 		"a nested script": "sh -c '" + run + "; true'; true",
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newRecipeHost(t)
 			h.hold("production")
+			h.hold("staging")
 			job := h.startJob(githubRunner, script, "CI=true", "GITHUB_ACTIONS=true")
 			waitForLine(t, job.output, `write "exec lockd run"`)
 			signalTo(t, job.cmd.Process.Pid, syscall.SIGTERM)

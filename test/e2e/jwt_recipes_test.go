@@ -59,12 +59,17 @@ func TestJWTPageGitHubActions(t *testing.T) {
 	shell := newRecipeShell(t, issuer)
 	shell.Run(blocks[0])
 	writeRecipeFile(t, shell, "deploy", "#!/bin/sh\nlockd access whoami\n")
-	shell.Script("export RUNNER_TEMP=$PWD ACTIONS_ID_TOKEN_REQUEST_TOKEN=request-token " +
+	inWorkflow := func(key string) string {
+		return regexp.MustCompile(key + `: (.*)`).FindStringSubmatch(blocks[1].Text())[1]
+	}
+	shell.Script("export LOCKD_GITHUB_AUDIENCE=" + inWorkflow("LOCKD_GITHUB_AUDIENCE"))
+	shell.Script("export ACTIONS_ID_TOKEN_REQUEST_TOKEN=request-token " +
 		"ACTIONS_ID_TOKEN_REQUEST_URL='" + runner.URL + "/?api-version=2.0'")
-	wantInOutput(t, shell.Run(blocks[2]), "github:repo:acme/shop:ref:refs/heads/main")
+	output, _ := shell.Script("(" + inWorkflow("- run") + ")")
+	wantInOutput(t, output, "github:repo:acme/shop:ref:refs/heads/main")
 
 	pullRequest := issuer.JWT("repo:acme/shop:pull_request", time.Hour)
-	wantRefused(t, shell, "LOCKD_TOKEN_FILE= LOCKD_TOKEN="+pullRequest+" lockd run deploy/shop -- true", "grant")
+	wantRefused(t, shell, "LOCKD_TOKEN="+pullRequest+" lockd run deploy/shop -- true", "grant")
 }
 
 func TestJWTPageKubernetes(t *testing.T) {

@@ -32,6 +32,7 @@ type call struct {
 	output      string
 	client      *client.Client
 	callTimeout time.Duration
+	hasLease    bool // its secret may be enough, so the login waits until a node asks for it
 }
 
 // defaultCallTimeout is the time limit of a request, over all nodes that are asked.
@@ -68,6 +69,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 			// Not the addresses in LOCKD_ADDR: the admin socket has no TLS, and its node refuses the names of others.
 			c.nodes.addrs, httpClient = []string{"http://localhost"}, adminHTTPClient(c.dataDir)
 			c.nodes.flags = nil // the verb has warned of them
+			c.nodes.githubAudience = ""
 		}
 		c.Call, c.callTimeout = line, defaultCallTimeout
 		c.client = c.nodes.newClient(func(text string) { fmt.Fprintf(line.Stderr, "lockd: %s\n", text) }) // may complete c.nodes
@@ -81,6 +83,12 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		}
 		if err := c.nodes.checkClient(c.client); err != nil {
 			return err
+		}
+		defer c.nodes.github.close()
+		if !c.hasLease {
+			if err := c.nodes.github.start(ctx); err != nil {
+				return err
+			}
 		}
 		return run(ctx)
 	}
@@ -127,6 +135,11 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 	err := c.client.Do(within, r, &answer)
 	problem, isProblem := errors.AsType[*client.Error](err)
 	switch {
+	case isProblem && needsLogin(problem) && c.nodes.github.isPending():
+		if err := c.nodes.github.start(ctx); err != nil {
+			return nil, errors.Join(problem, err)
+		}
+		return c.ask(ctx, r, to)
 	case err == nil && to != nil:
 		return answer, json.Unmarshal(answer, to)
 	case err == nil:
@@ -143,6 +156,11 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 		err = errors.Join(err, errServiceDown)
 	}
 	return nil, err
+}
+
+// needsLogin reports whether a request without a token was refused for that reason.
+func needsLogin(problem *client.Error) bool {
+	return problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden
 }
 
 // read asks for a path.

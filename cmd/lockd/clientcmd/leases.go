@@ -186,6 +186,9 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	if err := o.nodes.checkClient(c); err != nil {
 		return nil, err
 	}
+	if err := o.nodes.github.start(ctx); err != nil {
+		return nil, err
+	}
 	ctx = withInheritedLeases(ctx)
 	if o.anyOne {
 		return o.lockAny(ctx, c, names, report)
@@ -266,6 +269,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 				`check for the lease before you continue: [ -n "$LOCKD_LEASE" ] || exit 0`)
 		}
 		c, _ := o.newClient("", report)
+		defer o.nodes.github.close()
 		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
 			return o.lockError(errors.Join(err, c.Close()), cli.ExitFailed)
@@ -313,6 +317,7 @@ func share[T any](items []T, i, n int) []T {
 // withLease returns the function that runs a command for the lease in leaseVariable. path is that
 // of the lease.
 func (c *call) withLease(run func(ctx context.Context, secret, path string) error) cli.RunFunc {
+	c.hasLease = true
 	return c.runnable(func(ctx context.Context) error {
 		secret := os.Getenv(leaseVariable)
 		if value, isSet := os.LookupEnv(leaseVariable); isSet && value == "" {

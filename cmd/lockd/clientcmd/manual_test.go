@@ -30,6 +30,8 @@ func TestGeneratedClientVariables(t *testing.T) {
 	}
 	rows = append(rows,
 		[]string{"`LOCKD_TOKEN`", "an access token; ignored if it is the fencing token of an outer `lockd run`"},
+		[]string{"`" + githubAudienceVariable + "`",
+			"without a token, log in with the [JWT of the GitHub job](security-jwt.md#github-actions) for this audience"},
 		[]string{"`" + leaseVariable + "`", "the lease for `lockd keepalive` and `lockd release`"},
 		[]string{"`LOCKD_SHUFFLE_ADDRS`", "`1` uses the addresses in a random order"},
 		[]string{"`" + cli.EnvVariable("data-dir") + "`", "the local node's data directory"})

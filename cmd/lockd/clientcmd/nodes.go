@@ -26,6 +26,8 @@ type nodeOptions struct {
 	addrs             []string // lists as the user gave them, until newClient has parsed them
 	addrErr           error
 	credentials       client.Credentials
+	githubAudience    string
+	github            *githubLogin // nil unless newClient has chosen it
 	clusterID         string
 	ignoreLeaderHints bool
 	flags             *pflag.FlagSet // nil without a command line
@@ -48,7 +50,7 @@ var lockVariables = []string{
 // IsVariable reports whether only the commands of this package use an environment variable, so
 // that it is no setting of a node.
 func IsVariable(name string) bool {
-	return slices.Contains(lockVariables, name) ||
+	return slices.Contains(lockVariables, name) || name == githubAudienceVariable ||
 		slices.ContainsFunc(nodeFlags, func(flag string) bool { return cli.EnvVariable(flag) == name })
 }
 
@@ -57,6 +59,7 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 	// Flags that are the same in each command have the variables of package client as defaults.
 	standard := client.CredentialsFromEnvironment()
 	o.credentials.AccessToken = standard.AccessToken
+	o.githubAudience = os.Getenv(githubAudienceVariable)
 	f.StringArrayVar(&o.addrs, "addr", []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)},
 		"REST `addresses` of nodes, tried in order (LOCKD_ADDR)")
 	f.Lookup("addr").DefValue = "[" + defaultAddr + "]" // LOCKD_ADDR may have a password
@@ -76,8 +79,13 @@ func (o *nodeOptions) bindFlags(f *pflag.FlagSet) {
 }
 
 // newClient returns a client for the nodes. It reports once if the access token ends soon. Errors in the
-// options are left to checkClient.
+// options are left to checkClient. The caller starts and closes o.github.
 func (o *nodeOptions) newClient(report func(string)) *client.Client {
+	// The audience is usually set for a whole workflow, so a token that one step names takes precedence.
+	if o.githubAudience != "" && !o.hasToken() {
+		o.github = &githubLogin{audience: o.githubAudience, report: report}
+		o.credentials.AccessTokenSource = o.github
+	}
 	if o.addrErr = o.parseAddrs(); o.addrErr == nil {
 		o.useLocalNode()
 		o.addrErr = o.applyTLSFlags(report)
@@ -96,6 +104,11 @@ func (o *nodeOptions) newClient(report func(string)) *client.Client {
 		})
 	}
 	return c
+}
+
+func (o *nodeOptions) hasToken() bool {
+	c := &o.credentials
+	return c.AccessToken != "" || c.AccessTokenFile != "" || c.AccessTokenSource != nil
 }
 
 func (o *nodeOptions) parseAddrs() error {
@@ -151,7 +164,7 @@ func (o *nodeOptions) useLocalNode() {
 		return
 	}
 	// A node prefers a token to a certificate, so the admin token would replace the caller that the user has named.
-	if o.credentials.AccessToken == "" && o.credentials.AccessTokenFile == "" && o.credentials.ClientCertFile == "" {
+	if !o.hasToken() && o.credentials.ClientCertFile == "" {
 		o.credentials.AccessTokenFile = localNodeFile(datadir.AdminToken)
 	}
 	authorities := localNodeFile(datadir.Authorities)

@@ -32,6 +32,7 @@ func (c *call) otherNodes(ctx context.Context) []string {
 	prober := client.New(c.nodes.addrs...)
 	prober.Credentials = c.client.Credentials
 	prober.Credentials.AccessToken, prober.Credentials.AccessTokenFile = "", ""
+	prober.Credentials.AccessTokenSource = nil
 	prober.ClusterID, prober.ObserveWarning = c.client.ClusterID, c.client.ObserveWarning
 	defer prober.Close()
 	probe := func(addr string) (cluster string, ok bool) {

@@ -19,6 +19,10 @@ const maxLockDelay = 24 * time.Hour
 // releaseWithDelay releases the locks of a lease one by one, because only that route takes a lock-delay, and then ends
 // the lease. After a failure, the remaining locks are still held, and the command can be retried.
 func (c *call) releaseWithDelay(ctx context.Context, secret, path string, delay time.Duration) error {
+	// Unlike a release, reading the lease needs a caller. An anonymous one could see only a part of the locks.
+	if err := c.nodes.github.start(ctx); err != nil {
+		return err
+	}
 	var lease struct {
 		Locks []api.GrantedLock `json:"locks"`
 	}

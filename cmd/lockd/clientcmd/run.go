@@ -144,6 +144,7 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 // of it.
 func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string, report func(string)) (err error) {
 	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), os.Getppid()), report)
+	defer o.nodes.github.close()
 	defer c.Close()
 	c.Hold = o.hold
 	outerRuns, err := inheritedRuns()
@@ -152,13 +153,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	}
 	var held *heldLocks
 	err = s.Prepare(func(ctx context.Context) (err error) {
-		if o.anyOne {
-			held, err = o.takeAny(ctx, c, outerRuns, names, report)
-		} else if held, err = o.borrowLocks(ctx, c, outerRuns, names); held == nil && err == nil {
-			held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
-				return o.acquireLocks(ctx, c, names, report)
-			})
-		}
+		held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
+			return o.takeLocks(ctx, c, outerRuns, names, report)
+		})
 		return err
 	})
 	status := 0
@@ -215,6 +212,22 @@ type heldLocks struct {
 	remaining  func() time.Duration
 	whyEnding  func() string // explains an expiry if no request has failed
 	release    func() error
+}
+
+// takeLocks borrows the locks from an outer run, or acquires them.
+func (o *runOptions) takeLocks(
+	ctx context.Context, c *client.Client, runs []outerRun, names []string, report func(string),
+) (*heldLocks, error) {
+	if err := o.nodes.github.start(ctx); err != nil { // borrowing needs the login too
+		return nil, err
+	}
+	if o.anyOne {
+		return o.takeAny(ctx, c, runs, names, report)
+	}
+	if held, err := o.borrowLocks(ctx, c, runs, names); held != nil || err != nil {
+		return held, err
+	}
+	return o.acquireLocks(ctx, c, names, report)
 }
 
 func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names []string, report func(string)) (
