@@ -15,16 +15,18 @@ func TestRunAny(t *testing.T) {
 		"a repeated name": {takeX + `lockd run --any $a/x $a/y $a/x $a/y` + show, "y ns/y", ""},
 		"a list of one":   {`lockd run --any $a/x` + show, "x ns/x", ""},
 		"no namespace":    {`lockd run --any $a default/$a -- sh -c '[ $LOCKD_RESOURCE = $a ] && echo ok'`, "ok", ""},
-		"all are held":    {takeX + takeY + `lockd run -n --any $a/x $a/y -- true; echo $?`, "75", `held by "repair"`},
-		"commas":          {`lockd run --any $a/x,y` + show, "x,y ns/x,y", "separate the locks of --any with spaces"},
+		"all are held": {takeX + takeY + `lockd run -n --any $a/x $a/y -- true; echo $?`,
+			"75", `: x (held by "repair"), y (held by "repair")`},
+		"commas": {`lockd run --any $a/x,y` + show, "x,y ns/x,y", "separate the locks of --any with spaces"},
 		"acquire names it": {takeX + `lockd acquire --any $a/x $a/y 2>&1 >/dev/null | grep -c "acquired $a/y$"`,
 			"1", ""},
 		"the first that becomes free": {takeX + takeY + `lockd run --owner job --any $a/x $a/y` + show + ` & ` + queued +
-			`LOCKD_LEASE=$x lockd release; wait`, "x ns/x", "waiting for any of"},
+			`LOCKD_LEASE=$x lockd release; wait`, "x ns/x", "waiting: no lock is free in"},
 		"as JSON": {takeX + `lockd acquire --any --output json $a/x $a/y | tr -d ' \n' | grep -o '"lock":"[^"]*"'`,
 			`"lock":"y"`, ""},
 		"a hold closes only that one": {`lockd run --hold 1h --any $a/x $a/y -- true
-			for i in 1 2; do lockd run --hold 1h --any $a/x $a/y -- true; echo $?; done`, "0 75", ""},
+			for i in 1 2; do lockd run --hold 1h --any $a/x $a/y -- true; echo $?; done`,
+			"0 75", "x (closed or reserved), y (closed or reserved)"},
 		"more jobs than devices": {`for i in $(seq 12); do
 				lockd run --any $a/x $a/y $a/z -- sh -c 'mkdir $LOCKD_RESOURCE && rmdir $LOCKD_RESOURCE && echo ran' &
 			done | wc -l`, "12", ""},

@@ -26,8 +26,6 @@ func (o *lockOptions) checkAny(names []string) error {
 		return nil
 	case o.mode() != client.ModeExclusive || o.permits != 1:
 		return cli.Usagef("--any takes one exclusive lock, so it excludes --shared, --limit, --permits and --pool")
-	case o.latest:
-		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
 	}
 	locks := distinctLocks(names)
 	if len(locks) > maxAnyLocks {
@@ -71,15 +69,44 @@ func (o *lockOptions) lockAny(
 ) (*client.Lock, error) {
 	want := client.AnyOf(names...)
 	l, err := c.TryLock(ctx, want)
-	refusal, isRefused := errors.AsType[*client.Error](err)
+	_, isRefused := errors.AsType[*client.Error](err)
 	if err == nil || o.noWait || isRefused && !errors.Is(err, client.ErrHeld) && !isRetryable(err) {
-		return l, err
+		return l, explainAllHeld(err)
 	}
-	if isRefused {
-		err = refusal // without the names of the locks
+	report(fmt.Sprintf("waiting: %v", explainAllHeld(err)))
+	l, err = c.Lock(ctx, want)
+	return l, explainAllHeld(err)
+}
+
+// allHeldError is a refusal of --any that names the holder of each lock, and not only of one that was drawn at random.
+type allHeldError struct{ refusal *client.Error }
+
+// explainAllHeld returns other errors than such a refusal as they are.
+func explainAllHeld(err error) error {
+	refusal, isRefused := errors.AsType[*client.Error](err)
+	if !isRefused || len(refusal.BlockedBy) == 0 || errors.Is(err, context.Canceled) {
+		return err
 	}
-	report(fmt.Sprintf("waiting for any of %s: %v", strings.Join(names, ", "), err))
-	return c.Lock(ctx, want)
+	return allHeldError{refusal}
+}
+
+func (e allHeldError) Unwrap() error { return e.refusal }
+
+func (e allHeldError) Error() string {
+	const mostShown = 8
+	var texts []string
+	for _, l := range e.refusal.BlockedBy {
+		state := "closed or reserved"
+		if len(l.Holders) > 0 {
+			state = fmt.Sprintf("held by %q", cmp.Or(l.Holders[0].Owner, l.Holders[0].LeaseID))
+		}
+		texts = append(texts, fmt.Sprintf("%s (%s)", l.Lock, state))
+	}
+	slices.Sort(texts)
+	if len(texts) > mostShown {
+		texts = append(texts[:mostShown], fmt.Sprintf("and %d more", len(texts)-mostShown))
+	}
+	return fmt.Sprintf("no lock is free in %s: %s", e.refusal.BlockedBy[0].Namespace, strings.Join(texts, ", "))
 }
 
 // grantedNames returns those of the requested names that l holds.

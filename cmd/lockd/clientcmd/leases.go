@@ -128,6 +128,8 @@ func (o *lockOptions) check(names []string) error {
 	}
 	o.noWait = o.noWait || o.maxWait.isSet && o.maxWait.Duration == 0
 	switch {
+	case o.latest && o.anyOne:
+		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
 	case o.latest && o.noWait:
 		return cli.Usagef("--latest takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
 	case o.latest && len(names) > 1:
