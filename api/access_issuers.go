@@ -11,12 +11,23 @@ type IssuerRequest struct {
 	JWKS json.RawMessage `json:"jwks,omitzero"`
 	// CA has the PEM certificates that discovery trusts in place of the system's.
 	CA string `json:"ca,omitzero"`
+	// RenewBySecret lets the leases of the issuer's callers be renewed and released without a valid JWT. If it is nil,
+	// a stored issuer keeps its setting, and a new one gets true.
+	RenewBySecret *bool `json:"renew_by_secret,omitzero"`
 }
 
 // AccessIssuer signs JWTs that the cluster accepts. Their callers are named NAME:CLAIM.
 type AccessIssuer struct {
 	Name string `json:"name"`
 	IssuerRequest
+	// KeyFetch is the result of the responding node's last fetch: "ok", "failed" or, before the first, "pending". It is
+	// empty for an issuer with JWKS.
+	KeyFetch      string `json:"key_fetch,omitzero"`
+	KeyFetchError string `json:"key_fetch_error,omitzero"` // why it has failed
+	KeyCount      int    `json:"key_count,omitzero"`       // the keys that the responding node accepts
+	KeysFetchedAt Time   `json:"keys_fetched_at,omitzero"` // when the issuer last delivered them
+	// Warnings tell people of risky settings. Only the response to a PUT has them.
+	Warnings []string `json:"warnings,omitzero"`
 }
 
 // IssuerList is the response to GET /v1/access/issuers.

@@ -2698,6 +2698,11 @@ components:
         name_claim: {type: string, maxLength: 512, default: sub, description: The claim that names the caller.}
         jwks: {$ref: "#/components/schemas/JWKS"}
         ca: {type: string, description: "PEM certificates that discovery trusts in place of the system's; not with `jwks`."}
+        renew_by_secret:
+          type: boolean
+          description: >-
+            Whether the leases of its callers can be renewed and released by their secrets, without a valid JWT. Without
+            it, a stored issuer keeps its setting, and a new one gets `true` once the cluster is at format 7.
     JWKS:
       type: object
       additionalProperties: true
@@ -2712,6 +2717,15 @@ components:
         name_claim: {type: string}
         jwks: {$ref: "#/components/schemas/JWKS"}
         ca: {type: string}
+        renew_by_secret: {type: boolean, description: Whether the leases of its callers need no valid JWT.}
+        key_fetch:
+          type: string
+          enum: [ok, failed, pending]
+          description: The result of the responding node's last fetch of the keys. Absent with `jwks`.
+        key_fetch_error: {type: string, description: Why that fetch has failed. An empty set is a failure.}
+        key_count: {type: integer, description: How many keys the responding node accepts. Absent if none.}
+        keys_fetched_at: {$ref: "#/components/schemas/Time"}
+        warnings: {type: array, items: {type: string}, description: "Risky settings, for people. Only after a PUT."}
     IssuerList:
       type: object
       required: [issuers]

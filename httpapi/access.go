@@ -42,7 +42,7 @@ func (s *Server) getAccess(x *requestContext, r *http.Request) error {
 	for i := range p.Tokens {
 		shown.Tokens = append(shown.Tokens, tokenView(&p.Tokens[i]))
 	}
-	shown.Issuers = issuerViews(p)
+	shown.Issuers = s.issuerViews(p)
 	for _, g := range p.Grants {
 		shown.Grants = append(shown.Grants, api.AccessGrant{Name: g.Name, Rules: g.Rules.Strings()})
 	}

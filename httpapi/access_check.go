@@ -94,6 +94,10 @@ func (s *Server) describeGrant(p *access.Policy, g access.Grant) *api.AccessGran
 		after.Grants = append(after.Grants, g)
 	}
 	warnings := s.unusedRulesWarnings(after, g.Name)
+	if issuer := p.IssuerOf(g.Name); issuer != nil && g.Name == issuer.Name+":*" && len(g.Rules) > 0 {
+		warnings = append(warnings, fmt.Sprintf("everybody who can get a JWT from %s has these rules; if that issuer "+
+			"is public, so is this cluster: name your own callers after %q", issuer.URL, issuer.Name+":"))
+	}
 	if len(patterns) > 0 {
 		warnings = append(warnings, "these callers also have the rules of "+joinFirst(patterns))
 	}

@@ -157,6 +157,7 @@ func TestGrantWarnsOfRulesThatDiffer(t *testing.T) {
 		{false, false, "bob", ``, "certificate", nil},
 		{false, false, "gitlab:acme", `"read"`, "certificate", []string{`add the issuer "gitlab"`, "rules of git*"}},
 		{false, false, "github:other", `"read"`, "jwt", nil},
+		{false, false, "github:*", `"read"`, "jwt", []string{"everybody who can get a JWT"}},
 		{false, false, "anyone", `"read"`, "none", nil},
 		{true, false, "anyone", ``, "none", []string{"is open"}},
 	} {

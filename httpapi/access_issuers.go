@@ -2,9 +2,12 @@ package httpapi
 
 import (
 	"net/http"
+	"strconv"
+	"strings"
 
 	"lockd/api"
 	"lockd/internal/access"
+	"lockd/internal/oidc"
 )
 
 const issuersPath = "/v1/access/issuers"
@@ -12,13 +15,30 @@ const issuersPath = "/v1/access/issuers"
 func issuerView(i *access.Issuer) api.AccessIssuer {
 	return api.AccessIssuer{Name: i.Name, IssuerRequest: api.IssuerRequest{
 		URL: i.URL, Audience: i.Audience, NameClaim: i.NameClaim, JWKS: i.JWKS, CA: string(i.CA),
+		RenewBySecret: new(i.RenewBySecret),
 	}}
 }
 
-func issuerViews(p *access.Policy) []api.AccessIssuer {
+// issuerViewWithKeys adds what this node knows of the keys. Only admins see it: a fault may describe the network.
+func issuerViewWithKeys(i *access.Issuer, keys oidc.KeyStatus) api.AccessIssuer {
+	view := issuerView(i)
+	view.KeyCount, view.KeysFetchedAt = keys.Keys, api.Time{Time: keys.FetchedAt}
+	switch {
+	case len(i.JWKS) > 0:
+	case keys.IsPending:
+		view.KeyFetch = "pending"
+	case keys.Fault != nil:
+		view.KeyFetch, view.KeyFetchError = "failed", strings.ToValidUTF8(keys.Fault.Error(), "?")
+	default:
+		view.KeyFetch = "ok"
+	}
+	return view
+}
+
+func (s *Server) issuerViews(p *access.Policy) []api.AccessIssuer {
 	views := make([]api.AccessIssuer, len(p.Issuers))
 	for i := range p.Issuers {
-		views[i] = issuerView(&p.Issuers[i])
+		views[i] = issuerViewWithKeys(&p.Issuers[i], s.jwts.Status(&p.Issuers[i]))
 	}
 	return views
 }
@@ -28,26 +48,50 @@ func (s *Server) getIssuers(x *requestContext, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return x.replyJSON(http.StatusOK, &api.IssuerList{Issuers: issuerViews(p)})
+	return x.replyJSON(http.StatusOK, &api.IssuerList{Issuers: s.issuerViews(p)})
 }
 
-// putIssuer adds an issuer, or replaces the one with its name. It fetches nothing, so an issuer can be added while it
-// is down.
+// putIssuer adds an issuer, or replaces the one with its name. A failed fetch of its keys is only reported, so an
+// issuer can be added while it is down.
 func (s *Server) putIssuer(x *requestContext, r *http.Request, req *api.IssuerRequest) error {
 	i, err := parseIssuer(x.pathVars[0], req)
 	if err != nil {
 		return err
 	}
-	once, err := x.newAccessRequest(r, i.URL, i.Audience, i.NameClaim, string(i.JWKS), string(i.CA))
+	meaning := []string{i.URL, i.Audience, i.NameClaim, string(i.JWKS), string(i.CA)}
+	if req.RenewBySecret != nil {
+		i.RenewBySecret = *req.RenewBySecret
+		meaning = append(meaning, strconv.FormatBool(i.RenewBySecret))
+	}
+	once, err := x.newAccessRequest(r, meaning...)
 	if err != nil {
 		return err
 	}
-	view := issuerView(i)
 	// The audit log gets the checked issuer and not the request, which may have a password or a private key.
-	x.auditedResult = view
-	_, err = s.service.ChangeAccess(once.ctx, access.Change{Issuer: i})
-	return x.reply(&view, err)
+	audited := issuerView(i)
+	audited.RenewBySecret = req.RenewBySecret
+	x.auditedResult = &audited
+	change := access.Change{Issuer: i, UsesDefaultRenewal: req.RenewBySecret == nil}
+	if _, err = s.service.ChangeAccess(once.ctx, change); err != nil {
+		return err
+	}
+	p, err := s.service.AccessPolicy(r.Context())
+	if err != nil {
+		return api.ErrOutcomeUnknown // err would say that nothing was done
+	}
+	if stored := p.FindIssuer(i.Name); stored != nil && change.UsesDefaultRenewal {
+		i.RenewBySecret = stored.RenewBySecret
+		audited.RenewBySecret = new(stored.RenewBySecret)
+	}
+	view := issuerViewWithKeys(i, s.jwts.Fetch(x.clientContext, i))
+	if i.NameClaim == "email" {
+		view.Warnings = []string{emailWarning}
+	}
+	return x.replyJSON(http.StatusOK, &view)
 }
+
+const emailWarning = "an email address can pass to another person, and some issuers let users enter any address " +
+	"without saying so in email_verified; the claim sub is safer"
 
 // removeIssuer removes an issuer and its grants.
 func (s *Server) removeIssuer(x *requestContext, r *http.Request, _ *noBody) error {

@@ -25,7 +25,7 @@ var auditedVerbs = []access.Verb{access.Force, access.Operate, access.Backup, ac
 // secret. Others may be: a client can send the secret of a lease to the wrong route.
 var auditedMembers = []string{
 	"accept_data_loss", "add", "audience", "closed_for", "grace", "lock_delay", "lost", "name", "name_claim", "node",
-	"reason", "replicas", "rules", "token", "ttl", "uses", "weight",
+	"reason", "renew_by_secret", "replicas", "rules", "token", "ttl", "uses", "weight",
 }
 
 // handleAudited calls the handler between two lines of the audit log. If the first one cannot
@@ -37,7 +37,7 @@ func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
 	}
 	e := audit.Entry{
 		Caller: x.caller.Name, TokenID: string(x.caller.TokenID), Address: r.RemoteAddr, RequestID: x.requestID,
-		Action: rt.action, Target: rt.auditedTarget(x.pathVars), Request: request,
+		Action: rt.action, Target: rt.auditedTarget(x.pathVars), Request: request, JWTID: x.caller.JWTID,
 	}
 	log := x.server.cfg.AuditLog
 	if err := log.Begin(&e); err != nil {
@@ -120,6 +120,7 @@ func (s *Server) countRefusal(c *access.Caller, address, requestID string, err e
 		s.cfg.AuditLog.CountRefusal(audit.Entry{
 			Caller: cmp.Or(c.Name, access.Anyone), TokenID: string(cmp.Or(c.TokenID, guard.RefusedTokenID(err))),
 			Address: address, RequestID: requestID, Action: "request", Outcome: p.code, Reason: err.Error(),
+			JWTID: c.JWTID,
 		})
 	}
 }

@@ -47,6 +47,8 @@ func (s *Server) executeBatch(x *requestContext, r *http.Request, req *batchRequ
 	batch.NewLease = &leasepb.NewLease{
 		Owner: string(req.Owner), TtlMs: roundUpToMillis(req.TTL), Metadata: req.Metadata, MadeBy: x.caller.LeaseMaker(),
 	}
+	x.markJWTLease(batch.NewLease)
+	x.bySecret.restrictBatch(req.Operations)
 	batch.Operations = x.authorizeOperations(req.Operations, secrets)
 	if err := x.admitBatch(batch.Operations); err != nil {
 		return err

@@ -54,7 +54,12 @@ func (rt *route) checkCaller(x *requestContext, r *http.Request) error {
 	if c.Issuer == nil && !c.ExpiresAt.IsZero() && time.Until(c.ExpiresAt) < tokenExpiryNotice {
 		x.Header()["Lockd-Token-Expires"] = []string{c.ExpiresAt.UTC().Format(time.RFC3339)}
 	}
-	switch {
+	return rt.checkRules(x)
+}
+
+// checkRules refuses the caller of a request unless it has a rule for what the route needs.
+func (rt *route) checkRules(x *requestContext) error {
+	switch c := &x.caller; {
 	case rt.needs == needsIdentity && c.Proof() != access.NoProof:
 		return nil
 	case rt.needs == needsName || rt.needs == needsIdentity:
@@ -78,5 +83,5 @@ func (x *requestContext) checkCallerAgain(r *http.Request) error {
 	if isCurrent, err := x.server.guard.IsCurrent(r.Context(), &x.caller); err != nil || isCurrent {
 		return err
 	}
-	return x.matchedRoute.checkCaller(x, r)
+	return x.matchedRoute.checkCallerOrDefer(x, r)
 }

@@ -284,6 +284,9 @@ func (s *Server) renewLease(x *requestContext, r *http.Request, req *changeTTLRe
 		return err
 	}
 	if req.TTL > 0 {
+		if err := x.authorizeTTL(r, id, roundUpToMillis(req.TTL)); err != nil {
+			return err
+		}
 		if err := s.service.ChangeTTL(r.Context(), id, time.Duration(roundUpToMillis(req.TTL))*time.Millisecond); err != nil {
 			return err
 		}
@@ -346,7 +349,7 @@ func (s *Server) renewLeases(x *requestContext, r *http.Request, req *keepaliveR
 			return invalidField("leases["+strconv.Itoa(i)+"]", "must not be null")
 		}
 		id, err := secrets.verifySecret(string(*secret))
-		if refusals[i] = err; err == nil {
+		if refusals[i] = cmp.Or(x.bySecret.verdictFor(string(*secret)), err); refusals[i] == nil {
 			ids = append(ids, id)
 		}
 	}

@@ -244,7 +244,7 @@ var examples = map[string]example{
 	"POST /v1/access/tokens/{token}/rotate":      {"/v1/access/tokens/" + string(fakeToken.ID) + "/rotate", "", []int{404, 409, 422, 429, 500, 503, 504}},
 	"PUT /v1/access/grants/{name}":               {"/v1/access/grants/spiffe:%2F%2Fci%2F*", `{"rules":["read"]}`, []int{422, 429, 500, 503, 504}},
 	"GET /v1/access/issuers":                     {issuersPath, "", nil},
-	"PUT /v1/access/issuers/{issuer}":            {issuersPath + "/ci", `{"url":"https://ci.example","audience":"lockd"}`, []int{409, 422, 429, 500, 503, 504}},
+	"PUT /v1/access/issuers/{issuer}":            {issuersPath + "/ci", exampleIssuer, []int{409, 422, 429, 500, 503, 504}},
 	"DELETE /v1/access/issuers/{issuer}":         {issuersPath + "/ci", "", []int{404, 422, 429, 500, 503, 504}},
 	"POST /v1/access/secure":                     {"/v1/access/secure", "", []int{422, 429, 500, 503, 504}},
 	"DELETE /v1/access/invitations/{invitation}": {"/v1/access/invitations/" + string(fakeInvitation.ID()), "", changes},
@@ -537,3 +537,7 @@ func TestRequestBodiesAreAsDocumented(t *testing.T) {
 		})
 	}
 }
+
+// exampleIssuer has its keys with it, so that no test fetches them.
+const exampleIssuer = `{"url":"https://ci.example","audience":"lockd","jwks":{"keys":[{"kty":"EC","crv":"P-256",
+	"x":"OtJ1S3E2UyalOOEhIu1cnndp4BqFio-tdOFsDHyFJxk","y":"8sZJNI2RUJybh7Cp7kSfmOQ4uvCVUpulXFM5BPO5sd0"}]}}`

@@ -83,3 +83,10 @@ func TestWaitsOfACaller(t *testing.T) {
 	for n.ask("HEAD", events, "", ci...).status != http.StatusOK { // the node notices soon that the client has left
 	}
 }
+
+func TestWebPageCountsAsOneRequest(t *testing.T) {
+	n, ci, _, _ := limitedNode(t, new(fakeService), guard.Quotas{RequestsPerSecond: 1})
+	n.ask("GET", "/ui/locks", "", ci...).wantStatus(http.StatusOK) // it lists the namespaces, and then their locks
+	for n.ask("GET", "/ui/locks", "", ci...).status != http.StatusTooManyRequests {
+	}
+}

@@ -34,6 +34,9 @@ func withBody[T any](limit int, handle func(*requestContext, *http.Request, *T) 
 		if err := x.decodeBody(r, limit, req); err != nil {
 			return err
 		}
+		if err := x.admitBySecret(r, req); err != nil {
+			return err
+		}
 		return handle(x, r, req)
 	}
 }

@@ -27,6 +27,7 @@ type requestContext struct {
 	// namespace is the only one that the request is about, if a leader decides the request.
 	namespace string
 	caller    guard.Caller
+	bySecret  secretAdmission
 	// clientContext ends when the client closes its side of the connection. Some clients
 	// do so right after sending a request and still read the response. So the context of
 	// the request does not end then; only a request that waits for a grant is given up.
@@ -60,6 +61,7 @@ func (x *requestContext) beginRequest(s *Server, w http.ResponseWriter, r *http.
 	x.body.Reset()
 	x.matchedRoute, x.namespace, x.statusCode, x.clientGone, x.hasWaited = nil, "", 0, false, false
 	x.caller.Reset()
+	x.bySecret = secretAdmission{}
 	x.requestID = requestIDFor(r)
 	h := w.Header()
 	h["Cache-Control"] = noStoreDirective
@@ -73,6 +75,7 @@ const maxKeptBufferBytes = 64 << 10
 func (x *requestContext) endRequest() {
 	x.reportToMetrics()
 	x.ResponseWriter, x.clientContext, x.bodyReader.R = nil, nil, nil
+	x.bySecret.verdicts = nil
 	if x.body.Cap() > maxKeptBufferBytes {
 		x.body = bytes.Buffer{}
 	}

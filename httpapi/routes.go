@@ -30,6 +30,7 @@ type route struct {
 	checksOwnQuery bool        // the handler checks the query parameters
 	action         string      // its name in the audit log, if it needs one of auditedVerbs
 	countedAs      countedAs
+	secretSuffices bool // for the leases of some callers with JWTs: see access_by_secret.go
 	handler        handler
 
 	variables []string // names of the path's variables, in order; at most maxPathVars
@@ -51,11 +52,12 @@ const (
 func (s *Server) allRoutes() []*route {
 	dryRun, cancel := []string{"dry_run"}, []string{cancelParam}
 	routes := []*route{
-		{method: http.MethodPost, path: batchPath, needs: needsName, countedAs: asAcquire,
+		{method: http.MethodPost, path: batchPath, needs: needsName, countedAs: asAcquire, secretSuffices: true,
 			handler: withBody(maxBatchBodyBytes, s.executeBatch)},
 		{method: http.MethodPost, path: lockPathPattern + "/acquire", needs: access.Lock, knownParams: cancel,
 			countedAs: asAcquire, handler: withBody(maxBodyBytes, s.acquireLock)},
-		{method: http.MethodPost, path: lockPathPattern + "/release", needs: needsName, handler: withBody(maxBodyBytes, s.releaseLock)},
+		{method: http.MethodPost, path: lockPathPattern + "/release", needs: needsName, secretSuffices: true,
+			handler: withBody(maxBodyBytes, s.releaseLock)},
 		{method: http.MethodPost, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken},
 		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken, knownParams: []string{"token", "holders_after"}},
 		{method: http.MethodPost, path: lockPathPattern + "/force-release", needs: access.Force, action: "force_release",
@@ -66,18 +68,20 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: "/v1/namespaces", needs: access.Read, handler: s.getNamespaces, knownParams: []string{"limit", "after"}},
 
 		{method: http.MethodPost, path: "/v1/leases/keepalive", needs: needsName, countedAs: asRenewal,
-			handler: withBody(maxLongBodyBytes, s.renewLeases)},
+			secretSuffices: true, handler: withBody(maxLongBodyBytes, s.renewLeases)},
 		{method: http.MethodPost, path: "/v1/leases/{lease}/keepalive", needs: needsName, countedAs: asRenewal,
-			handler: withBody(maxBodyBytes, s.renewLease)},
+			secretSuffices: true, handler: withBody(maxBodyBytes, s.renewLease)},
 		{method: http.MethodPost, path: "/v1/leases", needs: access.Lock, handler: withBody(maxBodyBytes, s.createLease)},
 		{method: http.MethodGet, path: "/v1/leases", needs: access.Read, handler: s.getLeases, knownParams: []string{"namespace", "owner", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/leases/{lease}", needs: access.Read, handler: s.getLease},
-		{method: http.MethodDelete, path: "/v1/leases/{lease}", needs: needsName, handler: withBody(maxBodyBytes, s.endLease)},
+		{method: http.MethodDelete, path: "/v1/leases/{lease}", needs: needsName, secretSuffices: true,
+			handler: withBody(maxBodyBytes, s.endLease)},
 		{method: http.MethodPost, path: "/v1/leases/{lease}/force-release", needs: access.Force, action: "force_release", handler: withBody(maxBodyBytes, s.forceReleaseLease)},
 
 		{method: http.MethodPost, path: "/v1/multilock/acquire", needs: access.Lock, knownParams: cancel,
 			countedAs: asAcquire, handler: withBody(maxLongBodyBytes, s.acquireMultilock)},
-		{method: http.MethodPost, path: "/v1/multilock/release", needs: needsName, handler: withBody(maxLongBodyBytes, s.releaseMultilock)},
+		{method: http.MethodPost, path: "/v1/multilock/release", needs: needsName, secretSuffices: true,
+			handler: withBody(maxLongBodyBytes, s.releaseMultilock)},
 
 		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/events", needs: access.Read, handler: s.getEvents, knownParams: []string{"prefix", "until"}},
 
@@ -216,12 +220,20 @@ func (rt *route) checkAndHandle(x *requestContext, r *http.Request) error {
 	if err := x.resolveLockParam(r); err != nil {
 		return err
 	}
-	if err := rt.checkCaller(x, r); err != nil {
+	if err := rt.checkCallerOrDefer(x, r); err != nil {
 		return err
 	}
+	err := rt.handle(x, r)
+	if x.bySecret.isUndecided() { // the request was malformed, which an unknown caller need not learn
+		return x.bySecret.refusal
+	}
+	return err
+}
+
+func (rt *route) handle(x *requestContext, r *http.Request) error {
 	// A withdrawal is as free as a release: if it were refused, the lock could be granted to a client that has left.
 	if rt.needs == access.Read || rt.needs == access.Lock && !isWithdrawal(r) {
-		if err := x.server.guard.CountRequest(&x.caller.Caller); err != nil {
+		if err := x.chargeRate(r); err != nil {
 			return err
 		}
 	}
@@ -339,6 +351,6 @@ func (s *Server) serveWebPage(x *requestContext, r *http.Request) error {
 	if cluster := s.clusterHeaderValue(); cluster != nil {
 		x.Header()[clusterHeader] = cluster // early, because the pages show it
 	}
-	s.webPages.ServeHTTP(x, r)
+	s.webPages.ServeHTTP(x, withOneCharge(r))
 	return nil
 }

@@ -3,7 +3,7 @@
 //
 // The package does not know raft or groups: it calls the cluster through the
 // interface Service. It makes no decisions about locks, keeps no state between
-// requests except the cluster's key for lease proofs, and starts no goroutines.
+// requests except caches, and starts no goroutines itself.
 //
 // Rules that it keeps:
 //  1. Requests are parsed strictly. A misspelled parameter or member is an error;
@@ -36,7 +36,9 @@ import (
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/leasemakers"
 	"lockd/internal/links"
+	"lockd/internal/oidc"
 	"lockd/internal/results"
 )
 
@@ -81,6 +83,8 @@ type Server struct {
 	cfg              Config
 	service          Service
 	guard            *guard.Guard
+	jwts             *oidc.Verifier // that of guard
+	makers           *leasemakers.Cache
 	waitRoom         *waitRoom
 	router           *mux.Router
 	routes           map[*mux.Route]*route
@@ -102,13 +106,23 @@ func New(cfg Config, svc Service) *Server {
 	s := &Server{cfg: cfg, service: svc, waitRoom: newWaitRoom(cfg.Quotas.AllWaits)}
 	s.contextPool.New = func() any { return new(requestContext) }
 	s.servingContext, s.stopServing = context.WithCancel(context.Background())
-	s.guard = guard.New(s.servingContext, cfg.Config, svc)
+	s.jwts = oidc.New(oidc.Config{Logger: cfg.Logger, CountFetch: cfg.CountKeyFetch})
+	s.guard = guard.New(s.servingContext, cfg.Config, policiesWithVerifier{svc, s.jwts})
+	s.makers = leasemakers.New(s.readLeaseMaker)
 	if cfg.WebPages != nil {
 		s.webPages = cfg.WebPages(s.Handler())
 	}
 	s.prepareRoutes()
 	return s
 }
+
+// policiesWithVerifier makes a Guard use a given verifier.
+type policiesWithVerifier struct {
+	guard.Policies
+	verifier *oidc.Verifier
+}
+
+func (p policiesWithVerifier) JWTVerifier() *oidc.Verifier { return p.verifier }
 
 // Handler returns the handler of all routes.
 func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serveRequest) }

@@ -96,7 +96,9 @@ type lease struct {
 	ttlStarted bool
 	// isFenced is set if the lease came from a backup and can neither be renewed nor acquire (lease_fence.go).
 	isFenced bool
-	uses     lockCounts
+	// isMadeWithJWT is set if madeBy was proven with a JWT. A token or a certificate can have the same name.
+	isMadeWithJWT bool
+	uses          lockCounts
 	// isRemote is set if the home of the lease is in another group. This group then knows
 	// only the lease's id and its locks here.
 	isRemote bool
@@ -244,6 +246,7 @@ func (s *State) createLease(id ID, home string, of *leasepb.NewLease) *lease {
 		generation:      s.generation,
 
 		keysAreWithLocks: !s.followsOldRule(oldNoRegistration),
+		isMadeWithJWT:    of.GetMadeWithJwt() && !s.followsOldRule(oldUnmarkedJWTs),
 	}
 	s.derived.recordBytes += l.sizeBytes()
 	s.derived.leasesByMaker.add(l.madeBy, 1)

@@ -136,6 +136,8 @@ const (
 
 // The rules that ended with format 6.
 const (
+	// oldUnmarkedJWTs: a lease does not record that its maker had a JWT.
+	oldUnmarkedJWTs oldRule = 6
 	// oldRecordTimers: keys and lanes have no common clock, and a move copies them only while its ranges are frozen.
 	oldRecordTimers oldRule = 6
 	// oldCountedLaneCopies: the lanes that a move copies count towards the budget, and a thaw restarts all lanes.

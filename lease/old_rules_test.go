@@ -63,6 +63,12 @@ var oldRuleCases = []struct {
 		}
 		return s.state.Stats().Leases == 2
 	}},
+	{"oldUnmarkedJWTs", 6, func(s formatScript) bool {
+		cmd := s.build(parseCall(s.t, "create a"))
+		cmd.GetCreateLease().New.MadeWithJwt = true
+		s.applied(1, cmd)
+		return !s.state.leaseRecord(ID(cmd.GetCreateLease().Lease)).isMadeWithJWT
+	}},
 	{"oldGroupSize", 2, func(s formatScript) bool {
 		s.do("acquire jobs/x a oneshot")
 		return s.state.Stats().Bytes == s.state.derived.recordBytes

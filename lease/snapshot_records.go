@@ -159,7 +159,8 @@ func (l *lease) code(c *snapshotCodec) {
 	c.codeSharedText(&l.owner)
 	codeNumber(c, &l.ttlMillis)
 	codeNumber(c, &l.lockDelayMillis)
-	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced, &l.isRegistered, &l.keysAreWithLocks)
+	c.codeFlags(&l.isOneShot, &l.ttlStarted, &l.isRemote, &l.staysIdle, &l.isFenced, &l.isRegistered,
+		&l.keysAreWithLocks, &l.isMadeWithJWT) // The last one is set from format 7 on.
 	codeList(c, &l.metadata, (*metadataPair).code)
 	l.remoteNamespaces.code(c, (*remoteNamespace).code)
 	if !c.followsOldRule(oldLeaseFields) {

@@ -224,6 +224,7 @@ func (s *State) buildLeaseView(l *lease) *leasepb.LeaseView {
 		Namespace:   l.homeNamespace,
 		Owner:       l.owner,
 		MadeBy:      l.madeBy,
+		MadeWithJwt: l.isMadeWithJWT,
 		TtlMs:       l.ttlMillis,
 		Metadata:    metadataMessages(l.metadata),
 		LockDelayMs: l.lockDelayMillis,

@@ -21,6 +21,10 @@ func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []str
 	if err != nil {
 		return nil, err
 	}
+	c.Issuer = issuerWithDefaults(t, c)
+	if c.Issuer != nil && c.Issuer.RenewBySecret && t.ClusterFormat < access.RenewBySecretFormat {
+		return nil, errNoRenewBySecretFormat
+	}
 	change := systemgroup.EncodeAccessChange(c)
 	var refusal error
 	if c.EndedToken != "" && t.AccessPolicy.FindToken(c.EndedToken) == nil {
@@ -33,7 +37,7 @@ func (r *Router) ChangeAccess(ctx context.Context, c access.Change) (nodes []str
 		return nil, err
 	}
 	if changesIssuers(c) {
-		cmd.Format, refusal = systemgroup.IssuerFormat, cmp.Or(refusal, issuerRefusal(t, c))
+		cmd.Format, refusal = issuerFormat(c), cmp.Or(refusal, issuerRefusal(t, c))
 	}
 	return r.changeOnce(ctx, cmd, refusal)
 }
@@ -54,7 +58,7 @@ func (r *Router) changeOnce(ctx context.Context, cmd *shardpb.SystemCommand, ref
 		}
 		return r.changeAllNodes(ctx, cmd)
 	}
-	cmd.Format = systemgroup.IdempotencyFormat
+	cmd.Format = max(cmd.Format, systemgroup.IdempotencyFormat)
 	cmd.IdempotencyKey = &shardpb.SystemKey{
 		Hash: key.Hash, BodyHash: key.BodyHash, Seed: key.Seed, LookUpOnly: refusal != nil,
 	}

@@ -46,3 +46,18 @@ func TestBackupWithAMalformedIssuerIsRefused(t *testing.T) {
 		t.Errorf("got %v, want an error that names the issuer", err)
 	}
 }
+
+func TestRenewBySecretIsOnOnlyForNewIssuers(t *testing.T) {
+	policy := &access.Policy{Issuers: []access.Issuer{{Name: "off"}, {Name: "on", RenewBySecret: true}}}
+	for _, c := range []struct {
+		name   string
+		format uint64
+		want   bool
+	}{{"new", 7, true}, {"new", 6, false}, {"off", 7, false}, {"on", 7, true}} {
+		change := access.Change{Issuer: &access.Issuer{Name: c.name}, UsesDefaultRenewal: true}
+		got := issuerWithDefaults(&routing.Topology{ClusterFormat: c.format, AccessPolicy: policy}, change)
+		if got.RenewBySecret != c.want {
+			t.Errorf("%+v: got %t", c, got.RenewBySecret)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/internal/leasemakers"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
@@ -98,8 +99,8 @@ func (r *Router) ReadLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView
 		return nil, err
 	}
 	v, err := r.readHomeLease(ctx, id)
-	if err != nil {
-		return nil, err
+	if err != nil || leasemakers.IsLookup(ctx) {
+		return v, err
 	}
 	if alive, err := r.addRemoteLocks(ctx, topology.Ring, []*leasepb.LeaseView{v}); len(alive) == 0 {
 		return nil, cmp.Or(err, error(lease.ErrLeaseNotFound))

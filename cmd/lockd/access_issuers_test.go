@@ -7,10 +7,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"lockd/api"
+	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/testing/testissuer"
@@ -45,12 +47,16 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 		return run(want, append([]string{"issuer", "add", name, "--url", url, "--audience", "lockd"}, flags...)...)
 	}
 
-	requireTexts(t, add(cli.ExitOK, "ci", ci.URL, "--ca-file", path("ca.pem"), "--name-claim", "email"), "'ci:EMAIL'")
-	add(cli.ExitOK, "pods", pods.URL, "--jwks-file", path("keys.json"))
+	requireTexts(t, add(cli.ExitOK, "ci", ci.URL, "--ca-file", path("ca.pem"), "--name-claim", "email"), "'ci:EMAIL'",
+		"its keys were fetched: 1", "by their secrets", "warning: an email address")
+	add(cli.ExitOK, "pods", pods.URL, "--jwks-file", path("keys.json"), "--renew-by-secret=false")
+	requireTexts(t, add(cli.ExitOK, "pods", pods.URL, "--jwks-file", path("keys.json")), "need a valid JWT")
 	run(cli.ExitOK, "allow", "ci:*", "lock:deploy")
 	run(cli.ExitOK, "allow", "pods:web", "lock:web")
-	rows := []string{"ci " + ci.URL + " lockd email discovery, own CA", "pods " + pods.URL + " lockd sub stored"}
-	requireTexts(t, run(cli.ExitOK, "issuer"), rows...)
+	rows := []string{
+		"ci " + ci.URL + " lockd email discovery, own CA", "pods " + pods.URL + " lockd sub stored - with JWT",
+	}
+	requireTexts(t, run(cli.ExitOK, "issuer"), append(rows, "own CA ok by secret")...)
 	requireTexts(t, run(cli.ExitOK, "list"), rows...)
 
 	requireTexts(t, run(cli.ExitUsage, "issuer", "add", "x", "--audience", "lockd"), "--url is required")
@@ -59,18 +65,39 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 		requireTexts(t, add(cli.ExitUsage, "pods", pods.URL, "--jwks-file", file), "--jwks-file")
 	}
 	requireTexts(t, add(cli.ExitFailed, "twin", ci.URL), "already has this URL")
+	requireTexts(t, run(cli.ExitOK, "issuer", "add", "twin", "--url", ci.URL, "--audience", "other"),
+		"warning: the keys of twin cannot be fetched", "certificate")
+	requireTexts(t, run(cli.ExitOK, "issuer", "list"), "discovery failed", "warning: the keys of twin")
+	run(cli.ExitOK, "issuer", "remove", "twin")
 	requireTexts(t, run(cli.ExitFailed, "issuer", "remove", "twin"), "no issuer")
 
 	node.authorities = filepath.Join(path("old"), datadir.Authorities)
 	c := accessClient{t, node, readAdminToken(t, path("old"))}
 	c.send(400, "", "PUT", "/issuers/x", `{"url":"https://me:5ec7e7@x.example","audience":"lockd"}`)
 	c.send(400, "", "PUT", "/issuers/x", `{"url":"https://x.example","audience":"lockd","jwks":{"keys":[{"k":"5ec7e7"}]}}`)
-	body := `{"url":"` + pods.URL + `/late","audience":"lockd"}`
+	body := `{"url":"` + pods.URL + `/late","audience":"lockd","jwks":` + string(pods.JWKS()) + `}`
 	c.sendTwice(200, "k", "PUT", "/issuers/late", body)
 	c.send(422, "k", "PUT", "/issuers/late", strings.Replace(body, "lockd", "other", 1))
 	c.sendTwice(200, "k", "DELETE", "/issuers/late", "")
 	c.send(200, "k", "PUT", "/issuers/late", body) // a late retry does not bring the issuer back
 	c.send(404, "", "DELETE", "/issuers/late", "")
+
+	// The path of an accessClient begins at /v1/access, so these requests need a client of their own.
+	send := func(jwt, method, path string, body, result any) error {
+		rest := client.New(c.node.url)
+		defer rest.Close()
+		rest.Credentials = client.Credentials{CACertFile: c.node.authorities, AccessToken: jwt}
+		return rest.Do(t.Context(), client.Request{Method: method, Path: path, Body: body}, result)
+	}
+	job := ci.Sign(testissuer.Claims{"email": "job@example.com", "jti": "run-7"})
+	const lock = "/v1/namespaces/deploy/locks/web"
+	var grant struct{ Lease string }
+	if err := send(job, "POST", lock+"/acquire", map[string]string{"ttl": "10m"}, &grant); err != nil {
+		t.Fatal(err)
+	}
+	if send(job, "POST", lock+"/force-release", map[string]string{"reason": "x"}, nil) == nil {
+		t.Error("the job may force a release")
+	}
 
 	mustRun(t, "cluster", "backup", path("old.zip"), "--addr", node.url, "--cacert", node.authorities,
 		"--token-file", filepath.Join(path("old"), datadir.AdminToken))
@@ -90,6 +117,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	if err != nil || strings.Contains(string(audit), "5ec7e7") {
 		t.Errorf("the audit log has a secret: %s, %v", audit, err)
 	}
+	requireTexts(t, string(audit), `"jti":"run-7"`)
 	requireTexts(t, string(audit), `"action":"add_issuer","target":"ci"`, ci.URL, `"action":"remove_issuer","target":"ci"`)
 
 	requireTexts(t, mustRun(t, "restore", "--from", path("old.zip"), "--data-dir", path("new"), "--groups=1"),
@@ -101,8 +129,13 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	connect = []string{"--addr", c.node.url, "--cacert", c.node.authorities,
 		"--token-file", filepath.Join(path("old"), datadir.AdminToken)}
 	requireTexts(t, run(cli.ExitOK, "issuer", "list"), rows...)
-	if after := c.send(200, "", "GET", "/issuers", ""); after != before {
+	fetch := regexp.MustCompile(`,"keys?_(fetch|count|fetched_at)":("[^"]*"|\d+)`) // is a matter of the node
+	after := c.send(200, "", "GET", "/issuers", "")
+	if fetch.ReplaceAllString(after, "") != fetch.ReplaceAllString(before, "") {
 		t.Errorf("the restored cluster has %s, want %s", after, before)
+	}
+	if err := send("", "DELETE", "/v1/leases/"+grant.Lease, nil, nil); err != nil {
+		t.Errorf("the secret does not release the restored lease of a JWT: %v", err)
 	}
 }
 

@@ -18,19 +18,31 @@ const MaxJWTNameBytes = 256
 // Only these match its callers, and they match nobody else.
 type Issuer struct {
 	Name      string // has no colon
-	URL       string // must equal the claim "iss"; no two issuers have the same
+	URL       string // must equal the claim "iss"; issuers with the same one differ in Audience
 	Audience  string // must be in the claim "aud"
 	NameClaim string // the claim that names the caller
 	// JWKS has the issuer's public keys. If it is empty, nodes fetch them by OIDC discovery.
 	JWKS []byte
 	// CA has the PEM certificates that discovery trusts. If it is empty, it trusts the system's CAs.
 	CA []byte
+	// RenewBySecret lets a lease of its callers be renewed and released by the lease's secret alone, for as long as
+	// the caller has a grant.
+	RenewBySecret bool
 }
+
+// RenewBySecretFormat is the first format with Issuer.RenewBySecret.
+const RenewBySecretFormat = 7
 
 // Equal reports whether two issuers have the same configuration. other may be nil.
 func (i *Issuer) Equal(other *Issuer) bool {
-	return i == other || other != nil && i.Name == other.Name && i.URL == other.URL && i.Audience == other.Audience &&
-		i.NameClaim == other.NameClaim && bytes.Equal(i.JWKS, other.JWKS) && bytes.Equal(i.CA, other.CA)
+	return i == other || i.HasSameKeys(other) && i.Audience == other.Audience && i.NameClaim == other.NameClaim &&
+		i.RenewBySecret == other.RenewBySecret
+}
+
+// HasSameKeys reports whether two configurations of one issuer get their keys in the same way. other may be nil.
+func (i *Issuer) HasSameKeys(other *Issuer) bool {
+	return other != nil && i.Name == other.Name && i.URL == other.URL && bytes.Equal(i.JWKS, other.JWKS) &&
+		bytes.Equal(i.CA, other.CA)
 }
 
 // BelongsToIssuer reports whether the name of a grant or caller begins with the literal "ISSUER:".
@@ -44,9 +56,29 @@ func (p *Policy) FindIssuer(name string) *Issuer {
 	return p.findIssuer(func(i Issuer) bool { return i.Name == name })
 }
 
-// FindIssuerByURL returns the issuer of JWTs whose claim "iss" is exactly url, or nil.
-func (p *Policy) FindIssuerByURL(url string) *Issuer {
-	return p.findIssuer(func(i Issuer) bool { return i.URL == url })
+// IssuersWithURL returns the issuers of JWTs whose claim "iss" is exactly url.
+func (p *Policy) IssuersWithURL(url string) (issuers []*Issuer) {
+	for i := range p.Issuers {
+		if p.Issuers[i].URL == url {
+			issuers = append(issuers, &p.Issuers[i])
+		}
+	}
+	return issuers
+}
+
+// HasRenewalsBySecret reports whether any issuer has RenewBySecret.
+func (p *Policy) HasRenewalsBySecret() bool {
+	return p.findIssuer(func(i Issuer) bool { return i.RenewBySecret }) != nil
+}
+
+// CallerRenewingBySecret returns the caller that once proved a name with a JWT. ok is false unless the secrets of its
+// leases still suffice to renew them: its issuer exists and has RenewBySecret, and a grant gives the name a rule.
+func (p *Policy) CallerRenewingBySecret(name string) (c Caller, ok bool) {
+	issuer := p.IssuerOf(name)
+	if issuer == nil || !issuer.RenewBySecret {
+		return Caller{}, false
+	}
+	return p.callerOfIssuer(issuer, name, time.Time{})
 }
 
 // IssuerOf returns the issuer to which the name of a grant or caller belongs, or nil.

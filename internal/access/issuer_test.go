@@ -28,7 +28,7 @@ func matchingGrants(c Caller) (names []string) {
 
 func TestGrantsOfAnIssuerMatchOnlyItsJWTs(t *testing.T) {
 	p := policyWithIssuers("*", Anyone, "git*", "git:*", "github*", "github:repo:a/*", "github:repo:a/b")
-	github := p.FindIssuerByURL("https://github.example")
+	github := p.IssuersWithURL("https://github.example")[0]
 	for subject, want := range map[string][]string{
 		"repo:a/b":                           {"github:repo:a/*", "github:repo:a/b"},
 		"repo:a/c":                           {"github:repo:a/*"},
@@ -49,7 +49,7 @@ func TestGrantsOfAnIssuerMatchOnlyItsJWTs(t *testing.T) {
 	if !slices.Equal(got, want) {
 		t.Errorf("a certificate with the name of a JWT gets %q, want %q", got, want)
 	}
-	if i := p.FindIssuerByURL("https://github.example/"); i != nil {
+	if i := p.IssuersWithURL("https://github.example/"); i != nil {
 		t.Errorf("a similar URL finds %v", i)
 	}
 }

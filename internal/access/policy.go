@@ -61,6 +61,8 @@ type Change struct {
 	Grant *Grant
 	// Issuer is added, or replaces the issuer with its name.
 	Issuer *Issuer
+	// UsesDefaultRenewal says that the admin has not chosen Issuer.RenewBySecret.
+	UsesDefaultRenewal bool
 	// RemovedIssuer is the name of an issuer that is removed with its grants.
 	RemovedIssuer string
 	// Secure ends an open policy: from then on, callers need rules. There is no way back.
@@ -84,6 +86,8 @@ type Caller struct {
 	ExpiresAt time.Time
 	// Issuer is set for a caller with a JWT. It has no TokenID, and ExpiresAt is the JWT's.
 	Issuer *Issuer
+	// JWTID is the claim "jti" of its JWT, for the audit log. It may be empty.
+	JWTID string
 	// InOpenCluster: everybody may do everything.
 	InOpenCluster bool
 	isOperator    bool
@@ -164,7 +168,10 @@ func (p *Policy) Refresh(c *Caller, now time.Time) (refreshed Caller, ok bool) {
 	case c.Issuer != nil && !now.Before(c.ExpiresAt):
 		return Caller{}, false
 	case c.Issuer != nil:
-		return p.callerOfIssuer(c.Issuer, c.Name, c.ExpiresAt)
+		if refreshed, ok = p.callerOfIssuer(c.Issuer, c.Name, c.ExpiresAt); ok {
+			refreshed.JWTID = c.JWTID
+		}
+		return refreshed, ok
 	case c.TokenID == "":
 		return p.CallerNamed(c.Name), true
 	}

@@ -25,6 +25,7 @@ import (
 type Entry struct {
 	Caller    string // who has sent the request
 	TokenID   string // the public part of the access token that it has sent
+	JWTID     string // the claim "jti" of the JWT that it has sent
 	Address   string // from where
 	RequestID string
 	Action    string // such as "remove_node"
@@ -52,6 +53,7 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	}
 	text("caller", e.Caller)
 	text("token_id", e.TokenID)
+	text("jti", e.JWTID)
 	text("address", e.Address)
 	text("remote", e.Address) // deprecated
 	text("request_id", e.RequestID)
@@ -219,7 +221,7 @@ func (c *refusalCounter) count(e Entry) {
 		e.TokenID = ""
 	}
 	if c.refused[refusedActionOf(&e)] == nil && len(c.refused) >= maxRefusedCallers {
-		e.Caller, e.TokenID = "", ""
+		e.Caller, e.TokenID, e.JWTID = "", "", ""
 	}
 	key := refusedActionOf(&e)
 	e.Count = 1

@@ -61,13 +61,45 @@ func parseJWT(text string) (*parsedJWT, error) {
 	return t, nil
 }
 
+// findIssuer returns the one issuer that has the JWT's URL and one of its audiences.
+func (t *parsedJWT) findIssuer(p *access.Policy) (*access.Issuer, error) {
+	var found *access.Issuer
+	var audiences []string
+	for _, issuer := range p.IssuersWithURL(t.claims.Issuer) {
+		audiences = append(audiences, quote(issuer.Audience))
+		switch {
+		case !t.claims.Audience.Contains(issuer.Audience):
+		case found != nil:
+			return nil, refuse("the JWT has the audiences of the issuers %s and %s: request one for only one of them",
+				found.Name, issuer.Name)
+		default:
+			found = issuer
+		}
+	}
+	switch {
+	case len(audiences) == 0:
+		return nil, refuseForeign("the JWT's issuer %s is unknown: lockd access issuer list shows the known ones",
+			quote(t.claims.Issuer))
+	case found == nil:
+		return nil, refuseForeign("the JWT's audience is %s: request one for the audience %s",
+			quote(strings.Join(t.claims.Audience, ", ")), strings.Join(audiences, " or "))
+	}
+	return found, nil
+}
+
+// maxIDBytes bounds the id of a JWT or a key in a log.
+const maxIDBytes = 128
+
+// id returns the claim jti, fit for a log.
+func (t *parsedJWT) id() string {
+	id := access.HideSecrets(t.claims.ID)
+	return strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "")
+}
+
 // checkClaims returns the value of the issuer's name claim, if the claims are valid now.
 func (t *parsedJWT) checkClaims(issuer *access.Issuer, now time.Time) (subject string, err error) {
 	expiry, notBefore := t.claims.Expiry.Time(), t.claims.NotBefore.Time()
 	switch {
-	case !t.claims.Audience.Contains(issuer.Audience):
-		return "", refuseForeign("the JWT's audience is %s: request one for the audience %s",
-			quote(strings.Join(t.claims.Audience, ", ")), quote(issuer.Audience))
 	case t.claims.Expiry == nil:
 		return "", refuse("the JWT has no expiry: the claim exp is required")
 	case expiry.After(latestExpiry):

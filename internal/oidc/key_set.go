@@ -2,6 +2,7 @@ package oidc
 
 import (
 	"bytes"
+	"crypto"
 	"crypto/rsa"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,7 @@ const (
 type keySet struct {
 	document []byte
 	keys     []jose.JSONWebKey
+	ignored  []string // why each other signing key is unusable
 }
 
 // parseKeySet ignores the keys that it cannot use, as RFC 7517 recommends, so that an issuer can add new kinds.
@@ -38,10 +40,16 @@ func parseKeySet(document []byte) (*keySet, error) {
 		return nil, fmt.Errorf("the JWKS has %d keys, and the limit is %d", len(jwks.Keys), maxKeys)
 	}
 	set := &keySet{document: document}
-	for _, raw := range jwks.Keys {
+	for i, raw := range jwks.Keys {
 		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) == nil && canVerify(&key) {
+		switch err := key.UnmarshalJSON(raw); {
+		case err != nil:
+			set.ignored = append(set.ignored, fmt.Sprintf("key number %d is malformed or of an unknown type", i+1))
+		case canVerify(&key):
 			set.keys = append(set.keys, key)
+		case key.Use != "enc":
+			set.ignored = append(set.ignored, fmt.Sprintf(
+				"the key %s is no public signing key, or an RSA key of less than %d bits", quote(key.KeyID), minRSABits))
 		}
 	}
 	return set, nil
@@ -70,4 +78,16 @@ func (s *keySet) verifies(t *parsedJWT) bool {
 // hasKeyOf reports whether a JWT names one of the keys.
 func (s *keySet) hasKeyOf(t *parsedJWT) bool {
 	return t.keyID != "" && slices.ContainsFunc(s.keys, func(key jose.JSONWebKey) bool { return key.KeyID == t.keyID })
+}
+
+// droppedIn returns the ids of the keys that a later set lacks. An id may be empty.
+func (s *keySet) droppedIn(later *keySet) (ids []string) {
+	for _, key := range s.keys {
+		// All public keys of the standard library have this method, and canVerify admits no others.
+		public := key.Key.(interface{ Equal(crypto.PublicKey) bool })
+		if !slices.ContainsFunc(later.keys, func(other jose.JSONWebKey) bool { return public.Equal(other.Key) }) {
+			ids = append(ids, key.KeyID[:min(len(key.KeyID), maxIDBytes)])
+		}
+	}
+	return ids
 }

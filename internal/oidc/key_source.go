@@ -3,6 +3,7 @@ package oidc
 import (
 	"bytes"
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,9 @@ import (
 // refreshInterval is the age at which keys are fetched again, and so about how long a withdrawn key still works.
 const refreshInterval = 5 * time.Minute
 
+// errNoKeys is the fault of a fetch that has withdrawn all keys. An issuer may mean that, so the set counts.
+var errNoKeys = errors.New("the issuer publishes no usable key")
+
 // keySource has the keys of one configuration of an issuer. It keeps them for as long as the issuer is down.
 type keySource struct {
 	issuer   access.Issuer
@@ -26,7 +30,7 @@ type keySource struct {
 	pending   *fetchAttempt // nil if there is none
 	lastBegan time.Time     // of the last attempt
 	fetchedAt time.Time     // when the last successful attempt began
-	isFailing bool
+	fault     error         // of the last attempt
 }
 
 // fetchAttempt is shared by all requests that wait for keys. Its fields may be read once done is closed.
@@ -73,6 +77,9 @@ func (s *keySource) verify(ctx context.Context, t *parsedJWT) (*keySet, error) {
 				s.issuer.Name, quote(t.keyID))
 		}
 		attempt := s.startFetch()
+		if ctx.Value(noWaitKey{}) != nil {
+			return nil, &KeysUnavailableError{s.issuer.Name}
+		}
 		select {
 		case <-attempt.done:
 		case <-ctx.Done():
@@ -87,7 +94,7 @@ func (s *keySource) verify(ctx context.Context, t *parsedJWT) (*keySet, error) {
 
 func (s *keySource) refreshIfDue(now time.Time) {
 	s.mu.Lock()
-	isDue := s.usesDiscovery() && now.Sub(s.fetchedAt) >= refreshInterval
+	isDue := s.usesDiscovery() && (now.Sub(s.fetchedAt) >= refreshInterval || s.fault == errNoKeys)
 	s.mu.Unlock()
 	if isDue {
 		s.startFetch()
@@ -125,32 +132,51 @@ func (s *keySource) fetch(ctx context.Context, attempt *fetchAttempt, notBefore 
 	s.mu.Lock()
 	s.pending = nil
 	s.lastBegan = attempt.began
-	wasFailing := s.isFailing
-	s.isFailing = attempt.err != nil
-	hasChanged := false
+	wasFailing, before := s.fault != nil, s.keys.Load()
+	s.fault = attempt.err
 	if attempt.err == nil {
 		s.fetchedAt = attempt.began
-		hasChanged = !bytes.Equal(keys.document, s.keys.Load().document)
+		if !bytes.Equal(keys.document, before.document) {
+			s.keys.Store(keys)
+		}
+		if len(keys.keys) == 0 {
+			s.fault = errNoKeys
+		}
 	}
-	if hasChanged {
-		s.keys.Store(keys)
-	}
+	fault, after := s.fault, s.keys.Load()
 	s.mu.Unlock()
 
-	if ctx.Err() != nil {
-		return // the node is stopping, which says nothing about the issuer
+	if ctx.Err() == nil { // else the node is stopping, which says nothing about the issuer
+		s.report(before, after, fault, wasFailing)
 	}
+}
+
+// report logs and counts a fetch.
+func (s *keySource) report(before, after *keySet, fault error, wasFailing bool) {
 	cfg := &s.fetcher.cfg
-	if cfg.CountFetch != nil {
-		cfg.CountFetch(s.issuer.Name, attempt.err == nil)
+	logger := cfg.Logger.With().Str("issuer", s.issuer.Name).Logger()
+	for _, id := range before.droppedIn(after) {
+		logger.Info().Str("key_id", id).Msg("an issuer has dropped a key; the JWTs that it has signed are refused")
 	}
+	if after != before {
+		for _, reason := range after.ignored {
+			logger.Warn().Str("reason", reason).Msg("a key of an issuer is ignored")
+		}
+	}
+	warnOfNoKeys := func() { logger.Warn().Err(fault).Msg("an issuer has no keys; all its JWTs are refused") }
 	switch {
-	case attempt.err != nil:
+	case fault == errNoKeys && after != before:
+		warnOfNoKeys()
+	case fault == errNoKeys:
+		s.warnings.Do(warnOfNoKeys)
+	case fault != nil:
 		s.warnings.Do(func() {
-			cfg.Logger.Warn().Err(attempt.err).Str("issuer", s.issuer.Name).
-				Msg("cannot fetch the keys of an issuer; those that are known still work")
+			logger.Warn().Err(fault).Msg("cannot fetch the keys of an issuer; those that are known still work")
 		})
-	case hasChanged || wasFailing:
-		cfg.Logger.Info().Str("issuer", s.issuer.Name).Int("keys", len(keys.keys)).Msg("fetched the keys of an issuer")
+	case after != before || wasFailing:
+		logger.Info().Int("keys", len(after.keys)).Msg("fetched the keys of an issuer")
+	}
+	if cfg.CountFetch != nil {
+		cfg.CountFetch(s.issuer.Name, fault == nil)
 	}
 }

@@ -28,14 +28,14 @@ type Verifier struct {
 	cache   *cache
 
 	mu        sync.Mutex
-	sources   []*keySource // of the issuers that JWTs have named
+	sources   []*keySource
 	lastSweep time.Time
 }
 
 // MaintenanceInterval is the longest time that may pass between two calls of Maintain.
 const MaintenanceInterval = 30 * time.Second
 
-// New returns a Verifier, which contacts an issuer only once a JWT names it. The caller must call Close.
+// New returns a Verifier. The caller must call Close.
 func New(cfg Config) *Verifier { return &Verifier{fetcher: newFetcher(cfg), cache: newCache()} }
 
 // Close cancels the fetches of keys and waits for them. Afterwards, only known keys verify JWTs.
@@ -54,11 +54,9 @@ func (v *Verifier) Verify(ctx context.Context, p *access.Policy, text string, no
 	if err != nil {
 		return access.Caller{}, err
 	}
-	issuer := p.FindIssuerByURL(t.claims.Issuer)
-	if issuer == nil {
-		return access.Caller{}, refuseForeign(
-			"the JWT's issuer %s is unknown: lockd access issuer list shows the known ones",
-			quote(t.claims.Issuer))
+	issuer, err := t.findIssuer(p)
+	if err != nil {
+		return access.Caller{}, err
 	}
 	// The claims come first, so that a JWT that no key could make valid causes no fetch.
 	subject, err := t.checkClaims(issuer, now)
@@ -75,16 +73,46 @@ func (v *Verifier) Verify(ctx context.Context, p *access.Policy, text string, no
 		return access.Caller{}, refuse("the JWT is valid, but no grant covers its name %s: lockd access allow adds one",
 			quote(issuer.Name+":"+subject))
 	}
+	c.JWTID = t.id()
 	// Anybody can get JWTs from a public issuer. Only those with a grant are cached, so the others cannot evict them.
 	v.cache.put(&verifiedJWT{text: text, caller: c, source: source, keys: keys})
 	return c, nil
 }
 
+// FormerName returns the caller's name in a JWT that a known key has signed, even if it has expired, or "". It never
+// waits. The name gives no rights.
+func (v *Verifier) FormerName(p *access.Policy, text string) string {
+	t, err := parseJWT(text)
+	if err != nil {
+		return ""
+	}
+	issuer, err := t.findIssuer(p)
+	if err != nil {
+		return ""
+	}
+	subject, err := t.subject(issuer)
+	if err != nil || !v.sourceOf(issuer).keys.Load().verifies(t) {
+		return ""
+	}
+	return issuer.Name + ":" + subject
+}
+
+type noWaitKey struct{}
+
+// WithoutWaiting returns a context in which Verify starts a fetch for an unknown key, but does not wait for it.
+func WithoutWaiting(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noWaitKey{}, true)
+}
+
 func (v *Verifier) sourceOf(issuer *access.Issuer) *keySource {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	return v.sourceOfLocked(issuer)
+}
+
+func (v *Verifier) sourceOfLocked(issuer *access.Issuer) *keySource {
 	for _, s := range v.sources {
-		if s.issuer.Equal(issuer) {
+		if s.issuer.HasSameKeys(issuer) {
 			return s
 		}
 	}
@@ -93,19 +121,21 @@ func (v *Verifier) sourceOf(issuer *access.Issuer) *keySource {
 	return s
 }
 
-// Maintain forgets expired JWTs and the issuers that the policy no longer has, and starts to refresh old keys. It does
-// not wait for the network. Call it when the policy changes, and every MaintenanceInterval.
+// Maintain forgets expired JWTs and the issuers that the policy no longer has, and starts to fetch missing and old
+// keys: a node to which clients fail over needs them even if the issuer is down by then. It does not wait for the
+// network. Call it when the policy changes, and every MaintenanceInterval.
 func (v *Verifier) Maintain(p *access.Policy, now time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	before := len(v.sources)
 	v.sources = slices.DeleteFunc(v.sources, func(s *keySource) bool {
-		return !s.issuer.Equal(p.FindIssuer(s.issuer.Name))
+		return !s.issuer.HasSameKeys(p.FindIssuer(s.issuer.Name))
 	})
-	for _, s := range v.sources {
-		s.refreshIfDue(now)
+	hasDropped := len(v.sources) < before
+	for i := range p.Issuers {
+		v.sourceOfLocked(&p.Issuers[i]).refreshIfDue(now)
 	}
-	if len(v.sources) < before || now.Sub(v.lastSweep) >= MaintenanceInterval {
+	if hasDropped || now.Sub(v.lastSweep) >= MaintenanceInterval {
 		v.lastSweep = now
 		v.cache.deleteFunc(func(j *verifiedJWT) bool {
 			return !now.Before(j.caller.ExpiresAt) || !slices.Contains(v.sources, j.source)

@@ -1664,7 +1664,8 @@ type NewLease struct {
 	TtlMs         int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	Metadata      []*MetadataPair        `protobuf:"bytes,3,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
-	MadeBy        string                 `protobuf:"bytes,5,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"` // the caller's name in a secured cluster; since format 3
+	MadeBy        string                 `protobuf:"bytes,5,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`                    // the caller's name in a secured cluster; since format 3
+	MadeWithJwt   bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"` // the caller proved made_by with a JWT, so that name begins with its issuer; since format 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1732,6 +1733,13 @@ func (x *NewLease) GetMadeBy() string {
 		return x.MadeBy
 	}
 	return ""
+}
+
+func (x *NewLease) GetMadeWithJwt() bool {
+	if x != nil {
+		return x.MadeWithJwt
+	}
+	return false
 }
 
 type CreateLease struct {
@@ -6780,7 +6788,8 @@ type LeaseView struct {
 	RemoteNamespaces []string               `protobuf:"bytes,11,rep,name=remote_namespaces,json=remoteNamespaces,proto3" json:"remote_namespaces,omitempty"` // namespaces of other groups in which it may hold locks
 	PromisedMs       int64                  `protobuf:"varint,12,opt,name=promised_ms,json=promisedMs,proto3" json:"promised_ms,omitempty"`                  // the lease may live for this time, if it is longer than ttl_ms, else 0
 	MadeBy           string                 `protobuf:"bytes,13,opt,name=made_by,json=madeBy,proto3" json:"made_by,omitempty"`
-	HeardMs          *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"` // as in Holder
+	MadeWithJwt      bool                   `protobuf:"varint,90,opt,name=made_with_jwt,json=madeWithJwt,proto3" json:"made_with_jwt,omitempty"` // as in NewLease
+	HeardMs          *int64                 `protobuf:"varint,14,opt,name=heard_ms,json=heardMs,proto3,oneof" json:"heard_ms,omitempty"`         // as in Holder
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6904,6 +6913,13 @@ func (x *LeaseView) GetMadeBy() string {
 		return x.MadeBy
 	}
 	return ""
+}
+
+func (x *LeaseView) GetMadeWithJwt() bool {
+	if x != nil {
+		return x.MadeWithJwt
+	}
+	return false
 }
 
 func (x *LeaseView) GetHeardMs() int64 {
@@ -7131,13 +7147,14 @@ const file_lease_proto_rawDesc = "" +
 	"\acounter\x18\x02 \x01(\x04R\acounter\"f\n" +
 	"\rEndLostLeases\x121\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x19.lockd.lease.v1.HashRangeR\x06ranges\x12\"\n" +
-	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"\xae\x01\n" +
+	"\rlock_delay_ms\x18\x02 \x01(\x03R\vlockDelayMs\"\xd2\x01\n" +
 	"\bNewLease\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x128\n" +
 	"\bmetadata\x18\x03 \x03(\v2\x1c.lockd.lease.v1.MetadataPairR\bmetadata\x12\"\n" +
 	"\rlock_delay_ms\x18\x04 \x01(\x03R\vlockDelayMs\x12\x17\n" +
-	"\amade_by\x18\x05 \x01(\tR\x06madeBy\"m\n" +
+	"\amade_by\x18\x05 \x01(\tR\x06madeBy\x12\"\n" +
+	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\"m\n" +
 	"\vCreateLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12*\n" +
@@ -7580,7 +7597,7 @@ const file_lease_proto_rawDesc = "" +
 	"\fmore_holders\x18\x13 \x01(\bR\vmoreHolders\x12,\n" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
-	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\"\xfb\x03\n" +
+	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\"\x9f\x04\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -7596,7 +7613,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x11remote_namespaces\x18\v \x03(\tR\x10remoteNamespaces\x12\x1f\n" +
 	"\vpromised_ms\x18\f \x01(\x03R\n" +
 	"promisedMs\x12\x17\n" +
-	"\amade_by\x18\r \x01(\tR\x06madeBy\x12\x1e\n" +
+	"\amade_by\x18\r \x01(\tR\x06madeBy\x12\"\n" +
+	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x1e\n" +
 	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01B\v\n" +
 	"\t_heard_ms\"\xd4\x02\n" +
 	"\x05Event\x12\x14\n" +

@@ -5032,8 +5032,9 @@ type AccessIssuer struct {
 	Url           string                 `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
 	Audience      string                 `protobuf:"bytes,3,opt,name=audience,proto3" json:"audience,omitempty"`
 	NameClaim     string                 `protobuf:"bytes,4,opt,name=name_claim,json=nameClaim,proto3" json:"name_claim,omitempty"`
-	Jwks          []byte                 `protobuf:"bytes,5,opt,name=jwks,proto3" json:"jwks,omitempty"` // its public keys; if empty, nodes fetch them
-	Ca            []byte                 `protobuf:"bytes,6,opt,name=ca,proto3" json:"ca,omitempty"`     // PEM, trusted for fetching them; if empty, the system's CAs
+	Jwks          []byte                 `protobuf:"bytes,5,opt,name=jwks,proto3" json:"jwks,omitempty"`                                           // its public keys; if empty, nodes fetch them
+	Ca            []byte                 `protobuf:"bytes,6,opt,name=ca,proto3" json:"ca,omitempty"`                                               // PEM, trusted for fetching them; if empty, the system's CAs
+	RenewBySecret bool                   `protobuf:"varint,7,opt,name=renew_by_secret,json=renewBySecret,proto3" json:"renew_by_secret,omitempty"` // the leases of its callers need no valid JWT; since format 7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5108,6 +5109,13 @@ func (x *AccessIssuer) GetCa() []byte {
 		return x.Ca
 	}
 	return nil
+}
+
+func (x *AccessIssuer) GetRenewBySecret() bool {
+	if x != nil {
+		return x.RenewBySecret
+	}
+	return false
 }
 
 // AccessGrant gives rules to a name that callers prove without a token.
@@ -8621,7 +8629,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x05rules\x18\x03 \x03(\tR\x05rules\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12+\n" +
 	"\x12expires_at_unix_ms\x18\x05 \x01(\x03R\x0fexpiresAtUnixMs\x12\x17\n" +
-	"\amade_by\x18\x06 \x01(\tR\x06madeBy\"\x93\x01\n" +
+	"\amade_by\x18\x06 \x01(\tR\x06madeBy\"\xbb\x01\n" +
 	"\fAccessIssuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x1a\n" +
@@ -8629,7 +8637,8 @@ const file_shard_proto_rawDesc = "" +
 	"\n" +
 	"name_claim\x18\x04 \x01(\tR\tnameClaim\x12\x12\n" +
 	"\x04jwks\x18\x05 \x01(\fR\x04jwks\x12\x0e\n" +
-	"\x02ca\x18\x06 \x01(\fR\x02ca\"7\n" +
+	"\x02ca\x18\x06 \x01(\fR\x02ca\x12&\n" +
+	"\x0frenew_by_secret\x18\a \x01(\bR\rrenewBySecret\"7\n" +
 	"\vAccessGrant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05rules\x18\x02 \x03(\tR\x05rules\"\xe4\x03\n" +

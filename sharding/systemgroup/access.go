@@ -71,7 +71,7 @@ func (s *StateMachine) changeAccess(index uint64, c *shardpb.ChangeAccess, atUni
 	old := s.State.Access
 	a := &shardpb.Access{Secured: old.GetSecured() || c.Secure, Tokens: slices.Clone(old.GetTokens()), Grants: slices.Clone(old.GetGrants())}
 	a.Issuers = slices.Clone(old.GetIssuers())
-	if refused := changeIssuers(a, c); refused != nil {
+	if refused := s.changeIssuers(a, c); refused != nil {
 		return refused
 	}
 	if i, found := findAccessToken(a.Tokens, c.EndedToken); found {

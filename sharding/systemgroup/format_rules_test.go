@@ -48,6 +48,11 @@ func TestOldRulesEndWithTheirFormat(t *testing.T) {
 			s.countdowns[graceCountdown(key)] = time.Minute
 			return len(s.checkpointCommands(time.Second)) == 0
 		}},
+		{"oldOneIssuerPerURL", 6, func(s *StateMachine) bool {
+			a := &shardpb.Access{Issuers: []*shardpb.AccessIssuer{{Name: "a", Url: "url", Audience: "a"}}}
+			twin := &shardpb.AccessIssuer{Name: "b", Url: "url", Audience: "b"}
+			return s.changeIssuers(a, &shardpb.ChangeAccess{Issuer: twin}) != nil
+		}},
 		{"oldNoLeaderPins", 5, func(s *StateMachine) bool {
 			s.config.BalanceAfter = time.Second
 			s.controller.now = s.controller.balancer.calmSince + time.Second

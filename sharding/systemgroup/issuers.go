@@ -24,6 +24,7 @@ func encodeIssuer(i *access.Issuer) *shardpb.AccessIssuer {
 	}
 	return &shardpb.AccessIssuer{
 		Name: i.Name, Url: i.URL, Audience: i.Audience, NameClaim: i.NameClaim, Jwks: i.JWKS, Ca: i.CA,
+		RenewBySecret: i.RenewBySecret,
 	}
 }
 
@@ -31,6 +32,7 @@ func decodeIssuers(encoded []*shardpb.AccessIssuer) (issuers []access.Issuer) {
 	for _, m := range encoded {
 		issuers = append(issuers, access.Issuer{
 			Name: m.Name, URL: m.Url, Audience: m.Audience, NameClaim: m.NameClaim, JWKS: m.Jwks, CA: m.Ca,
+			RenewBySecret: m.RenewBySecret,
 		})
 	}
 	return issuers
@@ -47,6 +49,8 @@ func validateIssuerChange(cmd *shardpb.SystemCommand) error {
 		return errors.New("the format of the command has no issuers")
 	case c.Issuer == nil:
 		return nil
+	case c.Issuer.RenewBySecret && cmd.Format < access.RenewBySecretFormat:
+		return errors.New("the format of the command has no renewals by secret")
 	}
 	return ValidateIssuer(c.Issuer)
 }
@@ -64,7 +68,7 @@ func ValidateIssuer(i *shardpb.AccessIssuer) error {
 //
 // A grant belongs to an issuer by its name alone. So that a grant never passes from one kind of caller to another, an
 // issuer takes its grants with it, and cannot be added or get another identity while there are grants with its name.
-func changeIssuers(a *shardpb.Access, c *shardpb.ChangeAccess) *shardpb.SystemApplied {
+func (s *StateMachine) changeIssuers(a *shardpb.Access, c *shardpb.ChangeAccess) *shardpb.SystemApplied {
 	if i, found := findIssuer(a.Issuers, c.RemovedIssuer); found {
 		a.Issuers = slices.Delete(a.Issuers, i, i+1)
 		a.Grants = slices.DeleteFunc(a.Grants, isGrantOf(c.RemovedIssuer))
@@ -75,8 +79,14 @@ func changeIssuers(a *shardpb.Access, c *shardpb.ChangeAccess) *shardpb.SystemAp
 	}
 	i, found := findIssuer(a.Issuers, next.Name)
 	grant := find(a.Grants, isGrantOf(next.Name))
-	twin := find(a.Issuers, func(o *shardpb.AccessIssuer) bool { return o.Url == next.Url && o.Name != next.Name })
+	mayShareURL := !s.followsOldRule(oldOneIssuerPerURL)
+	twin := find(a.Issuers, func(o *shardpb.AccessIssuer) bool {
+		return o.Url == next.Url && o.Name != next.Name && (o.Audience == next.Audience || !mayShareURL)
+	})
 	switch {
+	case twin != nil && mayShareURL:
+		return refusedResult(api.ChangeConflict, "the issuer %s already has this URL and audience, and a JWT must "+
+			"belong to one issuer: choose another audience", twin.Name)
 	case twin != nil:
 		return refusedResult(api.ChangeConflict,
 			"the issuer %s already has this URL, and a JWT must belong to one issuer", twin.Name)

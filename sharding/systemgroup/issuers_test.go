@@ -67,6 +67,9 @@ func TestInvalidChangesOfIssuersAreRefused(t *testing.T) {
 		old.Format = IssuerFormat - 1
 		m.send(old, "has no issuers")
 	}
+	bySecret := testIssuer("ci")
+	bySecret.RenewBySecret = true
+	m.send(issuerCommand(access.Change{Issuer: bySecret}), "has no renewals by secret")
 	m.send(issuerCommand(access.Change{Issuer: testIssuer("a:b")}), "no valid name")
 	m.send(issuerCommand(access.Change{Issuer: &access.Issuer{Name: "ci", URL: "https://ci.example"}}), "no audience")
 

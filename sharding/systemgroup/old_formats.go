@@ -39,6 +39,8 @@ const (
 	oldNoCountdowns oldRule = 5
 	// oldNoLeaderPins: the log does not record the leaders that an operator has chosen.
 	oldNoLeaderPins oldRule = 5
+	// oldOneIssuerPerURL: two issuers cannot share a URL, even with different audiences.
+	oldOneIssuerPerURL oldRule = 6
 )
 
 // appliesTo reports whether a format is old enough for the rule to apply.

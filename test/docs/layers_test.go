@@ -21,7 +21,7 @@ var layers = [][]string{
 	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "internal/results", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
 	{"consensus/transport"},
-	{"internal/cmdline", "internal/founding"},
+	{"internal/cmdline", "internal/founding", "internal/leasemakers"},
 	{"consensus/storage"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",

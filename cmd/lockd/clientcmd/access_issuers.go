@@ -2,6 +2,7 @@ package clientcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -26,8 +27,8 @@ with "ISSUER:", and is refused without one: see lockd access allow.`
 const addIssuerHelp = `Accept the JWTs of an issuer. The nodes fetch its keys by OIDC discovery, unless --jwks-file has
 them. The cluster stores the content of the files, so the nodes need no copy.
 
-With the name of an existing issuer, this replaces all its settings and keeps its grants. While it
-has grants, its URL and name claim cannot change.`
+With the name of an existing issuer, this replaces its settings and keeps its grants. While it has
+grants, its URL and name claim cannot change. It also keeps --renew-by-secret unless that is given.`
 
 // maxIssuerFileBytes is the size of a request's body. It keeps a wrong file, such as a device, out of memory.
 const maxIssuerFileBytes = 64 << 10
@@ -40,6 +41,7 @@ type addIssuerCall struct {
 	*accessCall
 	request          api.IssuerRequest
 	jwksFile, caFile string
+	renewBySecret    bool
 }
 
 // issuerCommand is lockd access issuer.
@@ -53,6 +55,8 @@ func (c *accessCall) issuerCommand() *cobra.Command {
 	f.StringVar(&a.request.NameClaim, "name-claim", "sub", "the `claim` that names the caller")
 	f.StringVar(&a.jwksFile, "jwks-file", "", "`file` with the issuer's public keys, if the nodes cannot fetch them")
 	f.StringVar(&a.caFile, "ca-file", "", "`file` with the CA certificate of the issuer's server; default: the system's CAs")
+	f.BoolVar(&a.renewBySecret, "renew-by-secret", false,
+		"renew and release its callers' leases without a valid JWT; on for a new issuer, unless =false")
 	cmdline.RecordUses(f, issuerFlags...)
 
 	cmd := c.verb("issuer", "manage the issuers whose JWTs the cluster accepts", noArgsOrHelp, c.listIssuers)
@@ -87,12 +91,40 @@ func (c *addIssuerCall) addIssuer(ctx context.Context) error {
 		return err
 	}
 	c.request.JWKS, c.request.CA = jwks, string(ca)
+	if c.Flags.Changed("renew-by-secret") {
+		c.request.RenewBySecret = &c.renewBySecret
+	}
 	request := changeAccess(http.MethodPut, "issuers/"+url.PathEscape(c.Args[0]), &c.request)
 	return show(ctx, &c.call, request, func(out io.Writer, i *api.AccessIssuer) {
 		name := cli.SanitizeText(i.Name)
 		fmt.Fprintf(out, "the JWTs of %s are accepted if they have a grant: lockd access allow '%s:%s' RULE...\n",
 			name, name, cli.SanitizeText(strings.ToUpper(i.NameClaim)))
+		if i.KeyFetch == "ok" {
+			fmt.Fprintf(out, "its keys were fetched: %d\n", i.KeyCount)
+		}
+		if renewsBySecret(i) {
+			fmt.Fprintln(out, "its callers' leases are renewed and released by their secrets, also without a valid JWT")
+		} else {
+			fmt.Fprintln(out, "its callers need a valid JWT to renew and release: see --renew-by-secret")
+		}
+		c.printWarnings(append(keyWarnings(*i), i.Warnings...))
 	})
+}
+
+func renewsBySecret(i *api.AccessIssuer) bool { return i.RenewBySecret != nil && *i.RenewBySecret }
+
+// keyWarnings explains why the responding node lacks the current keys of issuers.
+func keyWarnings(issuers ...api.AccessIssuer) (warnings []string) {
+	for _, i := range issuers {
+		switch i.KeyFetch {
+		case "pending":
+			warnings = append(warnings, fmt.Sprintf("%s has not delivered its keys yet; the nodes keep trying", i.Name))
+		case "failed":
+			warnings = append(warnings, fmt.Sprintf("the keys of %s cannot be fetched, and %d are known: %s",
+				i.Name, i.KeyCount, i.KeyFetchError))
+		}
+	}
+	return warnings
 }
 
 // readFile returns the text in the file of a flag, or nil if the flag was not given. An empty name or file is an error,
@@ -122,10 +154,11 @@ func (c *addIssuerCall) readFile(flag, path string) ([]byte, error) {
 func (c *accessCall) listIssuers(ctx context.Context) error {
 	return show(ctx, &c.call, client.Request{Path: "/v1/access/issuers"}, func(out io.Writer, list *api.IssuerList) {
 		writeTable(out, issuerHeadings, issuerRows(list.Issuers))
+		c.printWarnings(keyWarnings(list.Issuers...))
 	})
 }
 
-const issuerHeadings = "ISSUER URL AUDIENCE CLAIM KEYS"
+const issuerHeadings = "ISSUER URL AUDIENCE CLAIM KEYS FETCH RENEWAL"
 
 func issuerRows(issuers []api.AccessIssuer) (rows [][]string) {
 	for _, i := range issuers {
@@ -136,7 +169,11 @@ func issuerRows(issuers []api.AccessIssuer) (rows [][]string) {
 		case i.CA != "":
 			keys = "discovery, own CA"
 		}
-		rows = append(rows, []string{i.Name, i.URL, i.Audience, i.NameClaim, keys})
+		renewal := "with JWT"
+		if renewsBySecret(&i) {
+			renewal = "by secret"
+		}
+		rows = append(rows, []string{i.Name, i.URL, i.Audience, i.NameClaim, keys, cmp.Or(i.KeyFetch, "-"), renewal})
 	}
 	return rows
 }
