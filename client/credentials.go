@@ -125,6 +125,8 @@ const fileInterval = time.Second
 type fileToken struct {
 	text   string
 	readAt time.Time
+	// isOutdated is set if the file has been malformed since it had text.
+	isOutdated bool
 }
 
 // accessToken returns the token for the next request, or "" if there is none.
@@ -149,13 +151,20 @@ func (c *Client) accessToken() (string, error) {
 	return c.readTokenFile()
 }
 
-// readTokenFile returns the token in the file. An empty or missing file is being replaced if it had a token before,
-// which then still counts.
+// readTokenFile returns the token in the file. A file that is empty, missing or malformed is being replaced if it had a
+// token before, which then still counts: held locks must not depend on whoever writes the file.
 func (c *Client) readTokenFile() (string, error) {
 	file, last := c.Credentials.AccessTokenFile, c.lastToken.Load()
 	text, err := readTextFile(file)
 	if trimSpace(string(text)) != "" {
 		token, err := parseToken(string(text))
+		if err != nil && last != nil {
+			outdated := &fileToken{text: last.text, readAt: time.Now(), isOutdated: true}
+			if c.lastToken.CompareAndSwap(last, outdated) && !last.isOutdated {
+				c.warn(fmt.Sprintf("the access token in %s: %v; the last one stays in use", file, err))
+			}
+			return last.text, nil
+		}
 		if err != nil {
 			return "", fmt.Errorf("the access token (LOCKD_TOKEN_FILE) in %s: %w", file, err)
 		}

@@ -2657,7 +2657,13 @@ class _Request:
 
     def build_head(self) -> bytes:
         host = self.url.netloc if self.url.netloc.isascii() else self.url.netloc.encode("idna").decode()
-        self.token = self.client._read_token()
+        try:
+            self.token = self.client._read_token()
+        except LockdError:
+            # Held locks must not depend on whoever writes the token file. Other requests report a malformed one.
+            if not (self.message.is_from_holder and self.client._token):
+                raise
+            self.token = self.client._token
         if self.token and self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
             raise LockdError("%s gets no access token without https" % (self.url,), status=401)
         headers = {

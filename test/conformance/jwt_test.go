@@ -19,6 +19,9 @@ import (
 
 const jwtSubject = "job"
 
+// lastingAudience selects the issuer whose leases are renewed by their secrets. The other one needs a valid JWT.
+const lastingAudience = "lockd-lasting"
+
 // The lifetimes of JWTs.
 const (
 	lastingJWT = time.Hour
@@ -30,10 +33,13 @@ const (
 // each other with access changes.
 func (c *cluster) trust(t proc.T, issuer *testissuer.Issuer) {
 	c.issuer = issuer
-	settings := map[string]string{"url": issuer.URL, "audience": testissuer.Audience, "name_claim": "sub"}
-	c.do(t, client.Request{Method: http.MethodPut, Path: "/v1/access/issuers/ci", Body: settings}, nil)
 	rules := map[string][]string{"rules": {"lock"}}
-	c.do(t, client.Request{Method: http.MethodPut, Path: "/v1/access/grants/ci:" + jwtSubject, Body: rules}, nil)
+	for name, audience := range map[string]string{"ci": testissuer.Audience, "lasting": lastingAudience} {
+		settings := map[string]any{"url": issuer.URL, "audience": audience, "renew_by_secret": name == "lasting"}
+		c.do(t, client.Request{Method: http.MethodPut, Path: "/v1/access/issuers/" + name, Body: settings}, nil)
+		path := "/v1/access/grants/" + name + ":" + jwtSubject
+		c.do(t, client.Request{Method: http.MethodPut, Path: path, Body: rules}, nil)
+	}
 }
 
 // A tokenFile is the LOCKD_TOKEN_FILE of the client under test. It counts the requests that the node has refused.
@@ -62,12 +68,15 @@ func (f *tokenFile) countRefusals(r request, forward handler) (response, error) 
 
 // write replaces the file with a new JWT. A fault may call it.
 func (f *tokenFile) write(lifetime time.Duration) {
+	f.replace(f.scene.cluster.issuer.JWT(jwtSubject, lifetime) + "\n")
+	f.scene.log.Printf("the file has a JWT for %v", lifetime)
+}
+
+func (f *tokenFile) replace(text string) {
 	s, next := f.scene, f.path+".new"
-	text := s.cluster.issuer.JWT(jwtSubject, lifetime) + "\n"
 	if err := errors.Join(os.WriteFile(next, []byte(text), 0o600), os.Rename(next, f.path)); err != nil {
 		s.t.Errorf("replace the token file: %v", err)
 	}
-	s.log.Printf("the file has a JWT for %v", lifetime)
 }
 
 // A JWT works in the variable too. One that has expired long ago fails even an endless wait.
@@ -121,6 +130,25 @@ func jwtExpiresInHold(s *scene) {
 	if file.refusals.Load() == 0 {
 		s.t.Fatalf("the client has not read the file again")
 	}
+	s.release(call, s.lock)
+}
+
+// A holder keeps and releases its lock after its JWT has expired, and the source of the next one has failed.
+func jwtSourceFails(s *scene) {
+	sign := func(lifetime time.Duration) string {
+		return s.cluster.issuer.Sign(testissuer.Claims{"aud": lastingAudience, "exp": time.Now().Add(lifetime).Unix()})
+	}
+	file := s.newTokenFile(lastingJWT)
+	file.replace(sign(lastingJWT))
+	call := s.acquire(s.startClient(shortTTL, file.variable()), adapter.Forever, s.lock)
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if strings.HasPrefix(r.header.Get("Authorization"), "Bearer ey") {
+			r.header.Set("Authorization", "Bearer "+sign(expiredJWT))
+		}
+		return forward(r)
+	})
+	file.replace("<h1>502 Bad Gateway</h1>")
+	s.requireKept(call, s.lock)
 	s.release(call, s.lock)
 }
 

@@ -79,6 +79,7 @@ var scenarios = []scenario{
 	{name: "jwt", run: jwt, isSecured: true},
 	{name: "jwt-expires-in-wait", run: jwtExpiresInWait, isSecured: true},
 	{name: "jwt-expires-in-hold", run: jwtExpiresInHold, isSecured: true},
+	{name: "jwt-source-fails", run: jwtSourceFails, isSecured: true},
 	{name: "jwt-expires-in-retry", run: jwtExpiresInRetry, isSecured: true},
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -19,6 +20,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/access"
 	"lockd/internal/cmdline"
 	"lockd/internal/printable"
 )
@@ -81,7 +83,7 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		if len(c.nodes.addrs) == 0 {
 			return cli.Usagef("addr: name at least one address, as --addr or LOCKD_ADDR")
 		}
-		if err := c.nodes.checkClient(c.client); err != nil {
+		if err := c.nodes.checkClient(c.client); err != nil && !c.dropBrokenTokenFile(err) {
 			return err
 		}
 		defer c.nodes.github.close()
@@ -92,6 +94,23 @@ func (c *call) runnable(run func(context.Context) error) cli.RunFunc {
 		}
 		return run(ctx)
 	}
+}
+
+// dropBrokenTokenFile reports whether a command with a lease's secret can continue without its token file, which has
+// caused an error. A job's last step must be able to release even if nobody could give it a new JWT.
+func (c *call) dropBrokenTokenFile(cause error) bool {
+	credentials := &c.client.Credentials
+	if !c.hasLease || credentials.AccessTokenFile == "" {
+		return false
+	}
+	// The secret must not cross the network unencrypted where the token may not.
+	isExposed := func(addr string) bool { return isElsewhere(addr) && !strings.HasPrefix(addr, "https://") }
+	credentials.AccessToken, credentials.AccessTokenFile = "", ""
+	if slices.ContainsFunc(c.nodes.addrs, isExposed) || c.nodes.checkClient(c.client) != nil {
+		return false
+	}
+	cmdline.Warnf(c.Stderr, "%s; trying with only the lease's secret", access.HideCredentials(cause.Error()))
+	return true
 }
 
 // verb returns a subcommand that has the flags of its parent.
