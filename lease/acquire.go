@@ -26,6 +26,8 @@ func (cmd acquire) validate() string {
 		return "the wait is out of range"
 	case cmd.Supersede && len(cmd.Locks) > 1:
 		return malformedSupersede
+	case cmd.Rank > maxRank || cmd.Rank != 0 && !cmd.Supersede:
+		return "the rank is out of range, or its acquire does not supersede"
 	}
 	for i, r := range cmd.Locks {
 		switch {
@@ -101,6 +103,9 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if refusal := s.refuseUnusableLease(&a); refusal != nil {
 		return refusal
 	}
+	if refusal := s.refuseOutranked(&a); refusal != nil {
+		return refusal
+	}
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
@@ -138,7 +143,7 @@ func (s *State) continueEarlierAcquire(a *acquireContext) *leasepb.Result {
 	switch {
 	case a.missingCount == 0:
 		return s.repeatGrant(a)
-	case a.existingRequest != nil:
+	case a.existingRequest != nil && !a.replacesOwnRequest():
 		return s.joinRequest(a)
 	}
 	return nil
@@ -189,6 +194,9 @@ func (s *State) repeatGrant(a *acquireContext) *leasepb.Result {
 	if full := s.refuseLargerHolders(a, update); full != nil {
 		return full
 	}
+	if full := s.refuseRankOfHolder(a); full != nil {
+		return full
+	}
 	wasAnswered := false
 	for _, w := range s.scratch.requestedLocks {
 		p := s.updateHolder(s.mustLockEntry(a.id, w.lock), update)
@@ -196,6 +204,7 @@ func (s *State) repeatGrant(a *acquireContext) *leasepb.Result {
 		wasAnswered = wasAnswered || p.recipients.indexOfAttempt(attemptIDOf(a.cmd.Attempt)) < 0
 		s.noteRepeatedGrant(p, a)
 	}
+	s.noteRankOfHolder(a, s.scratch.grantedEntries[0].owner)
 	result := resultGranted(a.lease, s.scratch.grantedEntries)
 	result.Repeated = wasAnswered // false if the process sends the request again
 	return result
@@ -225,7 +234,7 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		w := newRequestedLock(r)
 		p, k := s.lockEntry(a.id, w.lock), s.lockRecord(w.lock)
 		w.needsGrant = p == nil || p.isWaiting()
-		w.supersedes = a.cmd.Supersede
+		w.supersedes, w.rank = a.cmd.Supersede, a.cmd.Rank
 		w.isAlternative = a.cmd.Any
 		if p == nil && s.isRetryOfTransaction(a, w) {
 			// Between two rounds, others may have set another pool or limit. Only the transaction may refuse the
@@ -302,7 +311,7 @@ func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 	l := s.leaseForAcquire(a)
 	owner, metadata := cmp.Or(a.cmd.Owner, l.owner), newMetadataPairs(a.cmd.Metadata)
 	if predecessor := s.predecessorOf(a); predecessor != nil { // an earlier entry had no budget left to grant it
-		s.supersedeRequest(predecessor, &successor{lease: l.id, owner: owner})
+		s.supersedeRequest(predecessor, new(a.asSuccessor(owner)))
 	}
 	var to trackedAttempts
 	if !s.isFinal(a.cmd) {
@@ -319,6 +328,7 @@ func (s *State) grantAcquire(a *acquireContext) *leasepb.Result {
 		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
 	}
 	s.noteNewestRequest(a, owner)
+	s.noteRank(a, owner)
 	s.startLeaseTTL(l)
 	if s.scratch.dropsResult {
 		return s.newResult()
@@ -358,6 +368,7 @@ func (s *State) queueAcquire(a *acquireContext) *leasepb.Result {
 	}
 	s.enqueueRequest(l, r)
 	s.noteNewestRequest(a, r.owner)
+	s.noteRank(a, r.owner)
 	return resultQueued(l, a.cmd.Attempt)
 }
 

@@ -74,6 +74,7 @@ func (s *State) joinRequest(a *acquireContext) *leasepb.Result {
 	if !a.isRepeat {
 		s.noteNewestRequest(a, both.owner)
 	}
+	s.noteRank(a, both.owner)
 	return resultQueued(a.lease, a.cmd.Attempt)
 }
 

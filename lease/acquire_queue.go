@@ -102,6 +102,7 @@ type requestedLock struct {
 	isAlternative bool
 	wantsSlots    bool
 	pool          resourcePool
+	rank          uint64 // of a request that supersedes, or 0 (R41)
 }
 
 func newRequestedLock(r *leasepb.LockRequest) requestedLock {

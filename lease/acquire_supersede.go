@@ -23,6 +23,7 @@ const SupersedeFormat = 6
 type successor struct {
 	lease ID
 	owner string
+	rank  uint64 // 0 if it has none
 }
 
 // newestRequest is the superseding request with the greatest start number since the record of its lock was created.
@@ -30,6 +31,9 @@ type successor struct {
 type newestRequest struct {
 	successor
 	startNumber uint64
+	// lockRank belongs to the lock, and passes from one newest request to the next (lock_rank.go). It is here because
+	// another field would put the records of all locks into a larger size class.
+	lockRank *lockRank
 }
 
 // SupersededError reports that a newer acquire has replaced this one. A retry gets the same error.
@@ -47,7 +51,8 @@ func (e *SupersededError) Error() string {
 
 func refuseSuperseded(by *successor) *leasepb.Result {
 	return &leasepb.Result{
-		Code: leasepb.Code_SUPERSEDED, SupersededBy: &leasepb.Successor{Lease: by.lease[:], Owner: by.owner},
+		Code:         leasepb.Code_SUPERSEDED,
+		SupersededBy: &leasepb.Successor{Lease: by.lease[:], Owner: by.owner, Rank: by.rank},
 	}
 }
 
@@ -59,6 +64,8 @@ func (s *State) refuseMisplacedSupersede(cmd acquire) *leasepb.Result {
 		return nil
 	case s.followsOldRule(oldNoSupersede):
 		return refuseWith(leasepb.Code_INVALID, "the group's format has no superseding acquires")
+	case cmd.Rank != 0 && s.followsOldRule(oldNoRanks):
+		return refuseWithoutRanks()
 	case cmd.keyHome() != HashNamespace(cmd.Locks[0].Namespace):
 		return refuseWith(leasepb.Code_NEEDS_REGISTRATION, "the group of the lock decides a superseding acquire")
 	}
@@ -89,7 +96,11 @@ func (r *queuedRequest) supersedes() bool { return r.requestedLocks[0].supersede
 // supersedeRequest cancels a waiting request, and makes its keys remember the successor.
 func (s *State) supersedeRequest(r *queuedRequest, by *successor) {
 	firstResult := len(s.outcome.AttemptResults)
-	s.endRequest(r, reasonSuperseded, leasepb.Code_SUPERSEDED)
+	l := s.mustMutableLease(r.lease)
+	s.cancelRequest(l, r, reasonSuperseded, leasepb.Code_SUPERSEDED)
+	if l.id != by.lease { // otherwise the successor is about to use the lease
+		s.removeUnusedOneShot(l)
+	}
 	for i := firstResult; i < len(s.outcome.AttemptResults); i++ {
 		s.outcome.AttemptResults[i].successor = by
 	}
@@ -104,7 +115,7 @@ func (s *State) supersedeRequest(r *queuedRequest, by *successor) {
 // stays too, so that queues remain in order of time.
 func (s *State) takePlace(predecessor, r *queuedRequest) {
 	r.arrivalNumber, r.queuedAtMillis = predecessor.arrivalNumber, predecessor.queuedAtMillis
-	s.supersedeRequest(predecessor, &successor{lease: r.lease, owner: r.owner})
+	s.supersedeRequest(predecessor, &successor{lease: r.lease, owner: r.owner, rank: r.requestedLocks[0].rank})
 	if l := s.mutableLock(r.anchorLock()); l.queue != nil {
 		l.queue.passedArrival = min(l.queue.passedArrival, r.arrivalNumber-1)
 	}
@@ -120,7 +131,7 @@ func (s *State) noteNewestRequest(a *acquireContext, owner string) {
 	if l.newest != nil {
 		start = max(start, l.newest.startNumber) // a retry may be older than another request of its lease
 	}
-	l.newest = &newestRequest{successor: successor{lease: a.id, owner: owner}, startNumber: start}
+	l.newest = &newestRequest{successor: a.asSuccessor(owner), startNumber: start, lockRank: l.rank()}
 }
 
 func isSuperseding(op operation) bool {
@@ -197,8 +208,12 @@ func (n *newestRequest) code(c *snapshotCodec) {
 func (k *keyRecord) codeSuperseding(c *snapshotCodec) {
 	codeNumber(c, &k.startNumber)
 	hasSuccessor := k.successor != nil
-	if c.codeFlags(&hasSuccessor); hasSuccessor {
+	hasRank := hasSuccessor && k.successor.rank != 0 // from format 7 on
+	if c.codeFlags(&hasSuccessor, &hasRank); hasSuccessor {
 		allocated(c, &k.successor).code(c)
+		if hasRank {
+			codeNumber(c, &k.successor.rank)
+		}
 	}
 }
 
@@ -211,6 +226,7 @@ func (c *stateChecker) checkSuperseding(r *queuedRequest) {
 		ok, l := c.subject("request", r.arrivalNumber), c.state.lockRecord(w.lock)
 		ok(len(r.requestedLocks) == 1 && !r.isPrepare(), "supersedes, and is a multi-lock")
 		ok(l != nil && l.newest != nil && l.newest.lease == r.lease, "supersedes, and is not the newest of its lock")
+		ok(w.rank == 0 || w.rank >= l.rankNumber(), "waits with a smaller rank than its lock has")
 		for _, attempt := range r.attempts {
 			if attempt.keyHash != nil {
 				ref := attempt.keyRef(r.lease)

@@ -17,7 +17,11 @@ func (s *script) successorText(r *leasepb.Result) string {
 	if r.SupersededBy == nil {
 		return ""
 	}
-	return fmt.Sprintf(" by=%s:%q", s.names[IDFromBytes(r.SupersededBy.Lease)], r.SupersededBy.Owner)
+	text := fmt.Sprintf(" by=%s:%q", s.names[IDFromBytes(r.SupersededBy.Lease)], r.SupersededBy.Owner)
+	if r.SupersededBy.Rank != 0 {
+		text += fmt.Sprintf(" rank=%d", r.SupersededBy.Rank)
+	}
+	return text
 }
 
 // execute applies a line of a script, and checks the state.

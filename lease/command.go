@@ -71,6 +71,8 @@ func operationOf(cmd *leasepb.Command) operation {
 		return endLease{op.EndLease}
 	case *leasepb.Command_ForceRelease:
 		return forceRelease{op.ForceRelease}
+	case *leasepb.Command_ClearRank:
+		return clearRank{op.ClearRank}
 	case *leasepb.Command_Expire:
 		return expire{op.Expire}
 	case *leasepb.Command_EndLockDelay:

@@ -18,6 +18,7 @@
 //	lockEntry      lock_entry.go     replacement      acquires, releases, Cancel, the end of its lease
 //	queuedRequest  acquire_queue.go  replacement      acquires that wait or join, Cancel, the grant
 //	lockDelay      lock_delay.go     replacement      the end of a holder; the leader's EndLockDelay
+//	lockRank       lock_rank.go      replacement      acquires with a rank, ClearRank; the leader's EndLockDelay
 //	transaction    txn.go            replacement      a multi-lock; the coordinator's Decide and Finished
 //	intent         txn_prepare.go    replacement      the coordinator's Prepare and Finish
 //	endedLease     lease_end.go      replacement      the end of a lease, until other groups have dropped it
@@ -53,7 +54,7 @@
 //     unless an entry ran out of its budget (budget.go);
 //  5. a request for several locks gets all of them or none, or one of its alternatives: while it
 //     waits, it is in the queue of each lock that its lease does not hold;
-//  6. a lock without holders, queue, intent and lock-delay has no record, and a one-shot
+//  6. a lock without holders, queue, intent, rank and lock-delay has no record, and a one-shot
 //     lease ends when it neither holds a lock nor waits for one;
 //  7. an idempotency key is pending exactly while its request is not finished;
 //  8. all locks, and the home namespaces of all leases except remote ones, lie in the

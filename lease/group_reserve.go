@@ -77,6 +77,9 @@ func (s *State) isNamespaceBelow(namespace string, limit int64) bool {
 			break
 		}
 		size += l.slots.sizeBytes() + lockDelayBytes*int64(len(l.lockDelays))
+		if l.rank() != nil {
+			size += l.rank().sizeBytes() + lockDelayBytes
+		}
 		if l.intent != nil {
 			size += l.intent.sizeBytes()
 		}

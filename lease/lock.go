@@ -35,7 +35,7 @@ func (n lockName) String() string { return n.namespace + "/" + n.lock }
 // maxWaitersPerLock bounds the queue of one lock.
 const maxWaitersPerLock = 100_000
 
-// lockRecord is the record of a lock that has a holder, a queue, an intent or a
+// lockRecord is the record of a lock that has a holder, a queue, an intent, a rank or a
 // lock-delay. Other locks have no record.
 type lockRecord struct {
 	name    lockName
@@ -107,7 +107,8 @@ func (s *State) mutableLockSameIndex(name lockName) *lockRecord {
 
 // isUnused reports whether the record of the lock can be deleted.
 func (l *lockRecord) isUnused() bool {
-	return l.holders.len() == 0 && l.queue == nil && len(l.lockDelays) == 0 && !l.isReserved() && l.unfinishedNumber == 0
+	return l.holders.len() == 0 && l.queue == nil && len(l.lockDelays) == 0 && !l.isReserved() &&
+		l.unfinishedNumber == 0 && l.rank() == nil
 }
 
 // hasRoomFor reports whether the holders, intent, barrier and lock-delays allow one more

@@ -124,6 +124,10 @@ func (cmd endLockDelay) apply(s *State) *leasepb.Result {
 				s.endBarrier(l)
 				continue
 			}
+			if l.isRankTimer(c) {
+				s.forgetRank(l)
+				continue
+			}
 			s.endLockDelay(l, c)
 			s.scheduleRecheck(l)
 		}

@@ -206,6 +206,9 @@ func (c *moveSplit) moveLock(l *lockRecord) {
 	if l.barrier != nil {
 		from.stopTimer(l.barrier.expiryTimer())
 	}
+	if l.rank() != nil {
+		from.stopTimer(l.rank().timer.expiryTimer())
+	}
 	for _, d := range l.lockDelays {
 		from.stopTimer(d.expiryTimer())
 	}

@@ -158,6 +158,8 @@ const (
 	oldForcedWaitsBeginAnew oldRule = 6
 	// oldNoAny: an acquire for any one of several locks is refused.
 	oldNoAny oldRule = 6
+	// oldNoRanks: an acquire with a rank is refused, and so is ClearRank.
+	oldNoRanks oldRule = 6
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

@@ -269,7 +269,7 @@ func ResultError(r *leasepb.Result) error {
 	case leasepb.Code_LOCK_HELD:
 		return &LockHeldError{BlockingLocks: r.BlockingLocks, Cancelled: r.WaitCancelled, detail: r.Detail}
 	case leasepb.Code_SUPERSEDED:
-		return &SupersededError{Lease: IDFromBytes(r.SupersededBy.GetLease()), Owner: r.SupersededBy.GetOwner()}
+		return supersededError(r.SupersededBy)
 	case leasepb.Code_WRONG_GROUP, leasepb.Code_RESERVED:
 		return err // its text has the detail
 	}

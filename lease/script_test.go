@@ -60,6 +60,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // heard=NUMBER reports an earlier one. acquire and prepare take meta=TEXT, and "values LOCK" prints the
 // owners and the metadata of a lock. With the word withdraw, an acquire is its own withdrawal,
 // with supersede it replaces others, and with any it asks for one of its locks.
+// rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // batch_script_test.go has the commands for batches, and slot_script_test.go the notation for slots.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -451,6 +452,9 @@ func (s *script) locks() {
 			}
 			s.printf(")")
 		}
+		if r := l.rank(); r != nil {
+			s.printf(" rank=%d", r.rank)
+		}
 		for _, c := range l.lockDelays {
 			s.printf(" closed=%d", c.index)
 			if c.mode != modeExclusive {
@@ -675,7 +679,7 @@ func (s *script) build(c call) *leasepb.Command {
 		}
 		a.LockGroupDecision, a.Metadata = c.number("direct", 0), c.metadata()
 		s.addressToLockGroup(c, cmd, a)
-		a.Supersede = c.has("supersede")
+		a.Supersede, a.Rank = c.has("supersede") || c.has("rank"), c.number("rank", 0)
 		a.Any = c.has("any")
 		if c.has("withdraw") {
 			MakeWithdrawal(a)
@@ -752,6 +756,9 @@ func (s *script) build(c call) *leasepb.Command {
 			Lock: parseLock(s.t, c.arg(0)).lock.lockRefMessage(), Token: c.number("token", 0), Reason: c.option("reason", ""),
 			LastToken: c.number("last", 0), NotedToken: c.number("noted", 0), LockDelayMs: c.delay(),
 		}}
+	case "clear":
+		lock := parseLock(s.t, c.arg(0)).lock.lockRefMessage()
+		cmd.Op = &leasepb.Command_ClearRank{ClearRank: &leasepb.ClearRank{Lock: lock, Rank: c.number("rank", 0)}}
 	case "expire":
 		cmd.Term = leader
 		e := new(leasepb.Expire)

@@ -209,10 +209,17 @@ func (l *lockRecord) code(c *snapshotCodec) {
 	}
 	hasLockDelay, isUnfinished, hasPassed := len(l.lockDelays) > 0, l.unfinishedNumber != 0, passed != 0
 	hasBarrier, hasPool, hasNewest := l.barrier != nil, l.pool() != "", l.newest != nil
-	// The first flag is set from format 1 on, the next two from format 2, and the others from format 6.
-	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed, &hasBarrier, &hasPool, &hasNewest)
+	hasRank, isNewestRanked := l.rank() != nil, hasNewest && l.newest.rank != 0
+	// The first flag is set from format 1 on, the next two from format 2, three from format 6, and two from format 7.
+	c.codeFlags(&hasLockDelay, &isUnfinished, &hasPassed, &hasBarrier, &hasPool, &hasNewest, &hasRank, &isNewestRanked)
 	if hasNewest {
 		allocated(c, &l.newest).code(c)
+		if isNewestRanked {
+			codeNumber(c, &l.newest.rank)
+		}
+		if hasRank {
+			allocated(c, &l.newest.lockRank).code(c, l.name)
+		}
 	}
 	if hasPool {
 		l.codePool(c)
@@ -344,8 +351,12 @@ func (w *requestedLock) code(c *snapshotCodec) {
 	w.codeModeAndSlots(c)
 	codeNumber(c, &w.permits)
 	codeNumber(c, &w.permitLimit)
-	// Set from formats 1, 3, 3, 6 and 7 on.
-	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes, &w.isAlternative)
+	hasRank := w.rank != 0
+	// Set from formats 1, 3, 3, 6, 7 and 7 on.
+	c.codeFlags(&w.needsGrant, &w.resizes, &w.anyLimit, &w.supersedes, &w.isAlternative, &hasRank)
+	if hasRank {
+		codeNumber(c, &w.rank)
+	}
 }
 
 func (r *queuedRequest) code(c *snapshotCodec) {

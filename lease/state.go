@@ -289,7 +289,7 @@ func (s *State) Format() uint64 { return s.format }
 type Stats struct {
 	Namespaces      int // with a lock or a lease
 	Leases          int
-	Locks           int   // held, waited for, reserved or closed
+	Locks           int   // held, waited for, reserved, closed, or with a rank
 	HeldLocks       int   // locks with a holder
 	LockHolders     int   // leases that hold a lock, summed over the locks
 	Waiters         int   // entries in queues
@@ -323,7 +323,7 @@ func (s *State) Stats() Stats {
 		HeldLocks:       s.derived.heldLockCount,
 		LockHolders:     s.derived.lockEntries.Len() - s.derived.waiterCount,
 		Waiters:         s.derived.waiterCount,
-		LockDelays:      s.derived.lockDelays.Len(),
+		LockDelays:      s.derived.lockDelays.Len() - s.derived.rankCount,
 		IdempotencyKeys: s.keyRecords.Len(),
 		Bytes:           s.stateBytes(),
 		KeyBytes:        s.keyBytesApart(),

@@ -62,6 +62,7 @@ func (s *State) checkRecords() error {
 	c.require(s.inheritedRoom.count >= 0 && s.inheritedRoom.bytes >= 0, "the inherited room for keys is negative")
 	checkAll(s.leases, c.checkLease)
 	checkAll(s.locks, c.checkLock)
+	checkAll(s.locks, c.checkRank)
 	c.require(c.lockEntryCount == s.derived.lockEntries.Len(), "an entry of a lock is not listed by lease")
 	checkAll(s.queuedRequests, c.checkRequest)
 	checkAll(s.queuedRequests, c.checkSuperseding)

@@ -36,6 +36,8 @@ type totals struct {
 	recordBytes      int64 // size of most records, in bytes (state_size.go)
 	laneBytes        int64 // what the records of lanes take of their budget
 	laneMemoryBytes  int64 // with the copies of moves
+	rankCount        int
+	rankBytes        int64 // without their timers, which count as lock-delays
 }
 
 func newDerivedState() derivedState {
@@ -235,6 +237,7 @@ func (s *State) indexLock(l *lockRecord, change int) {
 	if l.barrier != nil {
 		changeIndex(d.lockDelays, l.barrier, change)
 	}
+	s.indexRank(l.rank(), change)
 	for _, delay := range l.lockDelays {
 		changeIndex(d.lockDelays, delay, change)
 	}

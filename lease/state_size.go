@@ -35,7 +35,7 @@ const (
 // stateBytes returns the size of the group's records, in O(1). Records that are few or
 // short-lived are not counted, nor are keys, which have their own budget (key_budget.go).
 func (s *State) stateBytes() int64 {
-	size := s.derived.recordBytes
+	size := s.derived.recordBytes + s.derived.rankBytes
 	if s.followsOldRule(oldKeysAmongLocks) {
 		size += s.keyRecords.oldBytes
 	}

@@ -198,6 +198,10 @@ func (s *State) checkpointLockDelay(d *lockDelay, remainingMillis int64) {
 		s.setBarrier(l, &changed)
 		return
 	}
+	if l.isRankTimer(d) {
+		s.setRank(l, &lockRank{successor: l.rank().successor, timer: &changed})
+		return
+	}
 	l.lockDelays = slices.Clone(l.lockDelays)
 	l.lockDelays[slices.Index(l.lockDelays, d)] = &changed
 	s.derived.lockDelays.Set(&changed)

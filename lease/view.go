@@ -58,6 +58,7 @@ func (s *State) buildLockHeader(l *lockRecord) *leasepb.LockView {
 
 		HoldersCount: int64(l.holders.len()),
 		Permits:      int64(l.usedPermits),
+		Rank:         l.rankNumber(),
 	}
 	if v.InLockDelay {
 		v.LockDelayLeftMs, v.LockDelayIndex = unknownMillis, l.lockDelays[0].index
@@ -104,6 +105,7 @@ func (s *State) buildLockView(l *lockRecord, holdersAfter uint64) *leasepb.LockV
 
 			Supersede: r.supersedes(),
 			Any:       r.wantsAny(),
+			Rank:      r.requestedLocks[0].rank,
 		})
 	}
 	return v
@@ -401,7 +403,7 @@ func (s *State) buildWaitView(r *queuedRequest, w *requestedLock, maxHolders int
 	v.NextPermits = int64(l.queue.firstEntry().permits)
 	waiter := r.waiterIdentity()
 	waiter.Mode, waiter.Permits, waiter.AtUnixMs = w.mode, int64(w.permits), r.queuedAtMillis
-	waiter.Supersede = w.supersedes
+	waiter.Supersede, waiter.Rank = w.supersedes, w.rank
 	waiter.Any = w.isAlternative
 	v.Queue, v.Ahead = []*leasepb.Waiter{waiter}, s.multilockAhead(l, r, w.mode)
 	return v

@@ -687,6 +687,7 @@ type Command struct {
 	//	*Command_KeepGrants
 	//	*Command_AgeRecords
 	//	*Command_CopyRecords
+	//	*Command_ClearRank
 	Op            isCommand_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1146,6 +1147,15 @@ func (x *Command) GetCopyRecords() *CopyRecords {
 	return nil
 }
 
+func (x *Command) GetClearRank() *ClearRank {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ClearRank); ok {
+			return x.ClearRank
+		}
+	}
+	return nil
+}
+
 type isCommand_Op interface {
 	isCommand_Op()
 }
@@ -1298,6 +1308,10 @@ type Command_CopyRecords struct {
 	CopyRecords *CopyRecords `protobuf:"bytes,81,opt,name=copy_records,json=copyRecords,proto3,oneof"` // since format 7
 }
 
+type Command_ClearRank struct {
+	ClearRank *ClearRank `protobuf:"bytes,100,opt,name=clear_rank,json=clearRank,proto3,oneof"` // since format 7
+}
+
 func (*Command_ClaimInitialRanges) isCommand_Op() {}
 
 func (*Command_CreateLease) isCommand_Op() {}
@@ -1371,6 +1385,8 @@ func (*Command_KeepGrants) isCommand_Op() {}
 func (*Command_AgeRecords) isCommand_Op() {}
 
 func (*Command_CopyRecords) isCommand_Op() {}
+
+func (*Command_ClearRank) isCommand_Op() {}
 
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
@@ -2014,7 +2030,9 @@ type Acquire struct {
 	Supersede bool `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`
 	// Only one of the locks is granted: the first that is available (R40). Only with one_shot, and for exclusive locks of
 	// one namespace. Since format 7.
-	Any           bool `protobuf:"varint,14,opt,name=any,proto3" json:"any,omitempty"`
+	Any bool `protobuf:"varint,14,opt,name=any,proto3" json:"any,omitempty"`
+	// With supersede: the acquire is superseded if the lock remembers a greater rank (R41). 0: none. Since format 7.
+	Rank          uint64 `protobuf:"varint,100,opt,name=rank,proto3" json:"rank,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2161,11 +2179,19 @@ func (x *Acquire) GetAny() bool {
 	return false
 }
 
+func (x *Acquire) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
 // Successor is the request that has superseded another.
 type Successor struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Rank          uint64                 `protobuf:"varint,3,opt,name=rank,proto3" json:"rank,omitempty"` // 0: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2214,6 +2240,74 @@ func (x *Successor) GetOwner() string {
 	return ""
 }
 
+func (x *Successor) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+// ClearRank makes a lock forget its rank (R41). The result has cancelled if it did.
+type ClearRank struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lock          *LockRef               `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
+	Rank          uint64                 `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"` // only this one; 0: any
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClearRank) Reset() {
+	*x = ClearRank{}
+	mi := &file_lease_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClearRank) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClearRank) ProtoMessage() {}
+
+func (x *ClearRank) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClearRank.ProtoReflect.Descriptor instead.
+func (*ClearRank) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ClearRank) GetLock() *LockRef {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+func (x *ClearRank) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *ClearRank) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // Withdrawal has the terms of a withdrawn acquire (R30).
 type Withdrawal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2224,7 +2318,7 @@ type Withdrawal struct {
 
 func (x *Withdrawal) Reset() {
 	*x = Withdrawal{}
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2330,7 @@ func (x *Withdrawal) String() string {
 func (*Withdrawal) ProtoMessage() {}
 
 func (x *Withdrawal) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2343,7 @@ func (x *Withdrawal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Withdrawal.ProtoReflect.Descriptor instead.
 func (*Withdrawal) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{14}
+	return file_lease_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Withdrawal) GetWaitMs() int64 {
@@ -2274,7 +2368,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2380,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2393,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{15}
+	return file_lease_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Register) GetLease() []byte {
@@ -2345,7 +2439,7 @@ type Registration struct {
 
 func (x *Registration) Reset() {
 	*x = Registration{}
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2451,7 @@ func (x *Registration) String() string {
 func (*Registration) ProtoMessage() {}
 
 func (x *Registration) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2464,7 @@ func (x *Registration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registration.ProtoReflect.Descriptor instead.
 func (*Registration) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{16}
+	return file_lease_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Registration) GetTicket() uint64 {
@@ -2420,7 +2514,7 @@ type ForgetLostLocks struct {
 
 func (x *ForgetLostLocks) Reset() {
 	*x = ForgetLostLocks{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2432,7 +2526,7 @@ func (x *ForgetLostLocks) String() string {
 func (*ForgetLostLocks) ProtoMessage() {}
 
 func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2445,7 +2539,7 @@ func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLostLocks.ProtoReflect.Descriptor instead.
 func (*ForgetLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ForgetLostLocks) GetLease() []byte {
@@ -2474,7 +2568,7 @@ type KeepGrants struct {
 
 func (x *KeepGrants) Reset() {
 	*x = KeepGrants{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2486,7 +2580,7 @@ func (x *KeepGrants) String() string {
 func (*KeepGrants) ProtoMessage() {}
 
 func (x *KeepGrants) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2499,7 +2593,7 @@ func (x *KeepGrants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepGrants.ProtoReflect.Descriptor instead.
 func (*KeepGrants) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *KeepGrants) GetLease() []byte {
@@ -2531,7 +2625,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2543,7 +2637,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2556,7 +2650,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Batch) GetLane() []byte {
@@ -2620,7 +2714,7 @@ type BatchOperation struct {
 
 func (x *BatchOperation) Reset() {
 	*x = BatchOperation{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2632,7 +2726,7 @@ func (x *BatchOperation) String() string {
 func (*BatchOperation) ProtoMessage() {}
 
 func (x *BatchOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2645,7 +2739,7 @@ func (x *BatchOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOperation.ProtoReflect.Descriptor instead.
 func (*BatchOperation) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BatchOperation) GetPosition() uint32 {
@@ -2749,7 +2843,7 @@ type ForgetLanes struct {
 
 func (x *ForgetLanes) Reset() {
 	*x = ForgetLanes{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +2855,7 @@ func (x *ForgetLanes) String() string {
 func (*ForgetLanes) ProtoMessage() {}
 
 func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +2868,7 @@ func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLanes.ProtoReflect.Descriptor instead.
 func (*ForgetLanes) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ForgetLanes) GetLanes() []*LaneRef {
@@ -2794,7 +2888,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2900,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2913,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LaneRef) GetLane() []byte {
@@ -2855,7 +2949,7 @@ type BatchOutcome struct {
 
 func (x *BatchOutcome) Reset() {
 	*x = BatchOutcome{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +2961,7 @@ func (x *BatchOutcome) String() string {
 func (*BatchOutcome) ProtoMessage() {}
 
 func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +2974,7 @@ func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOutcome.ProtoReflect.Descriptor instead.
 func (*BatchOutcome) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BatchOutcome) GetCode() Code {
@@ -2957,7 +3051,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +3063,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +3076,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -3040,7 +3134,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3052,7 +3146,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3065,7 +3159,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Release) GetLease() []byte {
@@ -3164,7 +3258,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3176,7 +3270,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3189,7 +3283,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -3224,7 +3318,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3330,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3343,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -3296,7 +3390,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3308,7 +3402,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3321,7 +3415,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -3385,7 +3479,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3397,7 +3491,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3410,7 +3504,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -3482,7 +3576,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3494,7 +3588,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3507,7 +3601,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -3550,7 +3644,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3562,7 +3656,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3575,7 +3669,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -3618,7 +3712,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3724,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3737,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -3705,7 +3799,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3811,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3824,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -3751,7 +3845,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3763,7 +3857,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3776,7 +3870,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -3815,7 +3909,7 @@ type DropRemoteLease struct {
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3827,7 +3921,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3840,7 +3934,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -3896,7 +3990,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3908,7 +4002,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3921,7 +4015,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -3943,7 +4037,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3955,7 +4049,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3968,7 +4062,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -4010,7 +4104,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4116,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4129,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -4056,7 +4150,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4068,7 +4162,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4081,7 +4175,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -4116,7 +4210,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4222,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4235,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -4163,7 +4257,7 @@ type TrimRegistrations struct {
 
 func (x *TrimRegistrations) Reset() {
 	*x = TrimRegistrations{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4175,7 +4269,7 @@ func (x *TrimRegistrations) String() string {
 func (*TrimRegistrations) ProtoMessage() {}
 
 func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4188,7 +4282,7 @@ func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
 func (*TrimRegistrations) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
@@ -4230,7 +4324,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4242,7 +4336,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4255,7 +4349,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -4329,7 +4423,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4435,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4448,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -4398,7 +4492,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4504,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4517,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -4459,7 +4553,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4471,7 +4565,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4484,7 +4578,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -4513,7 +4607,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +4619,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +4632,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -4587,7 +4681,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4693,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4706,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -4667,7 +4761,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4679,7 +4773,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4692,7 +4786,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -4712,7 +4806,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4724,7 +4818,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4737,7 +4831,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -4757,7 +4851,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4769,7 +4863,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4782,7 +4876,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -4814,7 +4908,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +4920,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4839,7 +4933,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -4888,7 +4982,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +4994,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +5007,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -4941,7 +5035,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4953,7 +5047,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4966,7 +5060,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -4993,7 +5087,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5099,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5112,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -5045,7 +5139,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5151,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5164,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -5097,7 +5191,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5203,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5216,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -5143,7 +5237,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5155,7 +5249,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5168,7 +5262,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -5202,7 +5296,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5214,7 +5308,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5227,7 +5321,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -5243,7 +5337,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5255,7 +5349,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5268,7 +5362,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5297,7 +5391,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5309,7 +5403,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5322,7 +5416,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -5351,7 +5445,7 @@ type AgeRecords struct {
 
 func (x *AgeRecords) Reset() {
 	*x = AgeRecords{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5363,7 +5457,7 @@ func (x *AgeRecords) String() string {
 func (*AgeRecords) ProtoMessage() {}
 
 func (x *AgeRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5376,7 +5470,7 @@ func (x *AgeRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeRecords.ProtoReflect.Descriptor instead.
 func (*AgeRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AgeRecords) GetClockNs() int64 {
@@ -5411,7 +5505,7 @@ type CopyRecords struct {
 
 func (x *CopyRecords) Reset() {
 	*x = CopyRecords{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5517,7 @@ func (x *CopyRecords) String() string {
 func (*CopyRecords) ProtoMessage() {}
 
 func (x *CopyRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5530,7 @@ func (x *CopyRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRecords.ProtoReflect.Descriptor instead.
 func (*CopyRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CopyRecords) GetMove() *Move {
@@ -5512,7 +5606,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5524,7 +5618,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5537,7 +5631,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Import) GetMove() *Move {
@@ -5587,7 +5681,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5693,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5706,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -5646,7 +5740,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5658,7 +5752,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5671,7 +5765,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -5691,7 +5785,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +5797,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +5810,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{66}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -5736,7 +5830,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5748,7 +5842,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5761,7 +5855,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{67}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -5842,7 +5936,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +5948,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +5961,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{68}
+	return file_lease_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Result) GetCode() Code {
@@ -6197,7 +6291,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6303,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6316,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{69}
+	return file_lease_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -6315,7 +6409,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6327,7 +6421,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6340,7 +6434,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{70}
+	return file_lease_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -6441,6 +6535,7 @@ type Waiter struct {
 	ArrivalNumber     uint64   `protobuf:"varint,9,opt,name=arrival_number,json=arrivalNumber,proto3" json:"arrival_number,omitempty"`             // for an acquire; unique within the namespace
 	Any               bool     `protobuf:"varint,10,opt,name=any,proto3" json:"any,omitempty"`                                                     // as in Acquire
 	Supersede         bool     `protobuf:"varint,70,opt,name=supersede,proto3" json:"supersede,omitempty"`                                         // as in Acquire
+	Rank              uint64   `protobuf:"varint,100,opt,name=rank,proto3" json:"rank,omitempty"`                                                  // likewise
 	HeldLeases        [][]byte `protobuf:"bytes,90,rep,name=held_leases,json=heldLeases,proto3" json:"held_leases,omitempty"`                      // as in Command; only in the search for deadlocks
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -6448,7 +6543,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6555,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6568,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{71}
+	return file_lease_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -6553,6 +6648,13 @@ func (x *Waiter) GetSupersede() bool {
 	return false
 }
 
+func (x *Waiter) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
 func (x *Waiter) GetHeldLeases() [][]byte {
 	if x != nil {
 		return x.HeldLeases
@@ -6585,13 +6687,14 @@ type LockView struct {
 	Ahead         *Waiter  `protobuf:"bytes,20,opt,name=ahead,proto3" json:"ahead,omitempty"`
 	Pool          []string `protobuf:"bytes,60,rep,name=pool,proto3" json:"pool,omitempty"`                                  // the names of the slots, if the lock has a pool
 	FoundHolder   *Holder  `protobuf:"bytes,69,opt,name=found_holder,json=foundHolder,proto3" json:"found_holder,omitempty"` // the holder with the token that the reader asked about, if it has slots
+	Rank          uint64   `protobuf:"varint,100,opt,name=rank,proto3" json:"rank,omitempty"`                                // the greatest one that the lock remembers, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6603,7 +6706,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6616,7 +6719,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{72}
+	return file_lease_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -6773,6 +6876,13 @@ func (x *LockView) GetFoundHolder() *Holder {
 	return nil
 }
 
+func (x *LockView) GetRank() uint64 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
 type LeaseView struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Lease            []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -6796,7 +6906,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6808,7 +6918,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6821,7 +6931,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{73}
+	return file_lease_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -6951,7 +7061,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[74]
+	mi := &file_lease_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6963,7 +7073,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[74]
+	mi := &file_lease_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6976,7 +7086,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{74}
+	return file_lease_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -7073,7 +7183,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x9b\x16\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xd7\x16\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -7129,7 +7239,9 @@ const file_lease_proto_rawDesc = "" +
 	"keepGrants\x12=\n" +
 	"\vage_records\x18P \x01(\v2\x1a.lockd.lease.v1.AgeRecordsH\x00R\n" +
 	"ageRecords\x12@\n" +
-	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecordsB\x04\n" +
+	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecords\x12:\n" +
+	"\n" +
+	"clear_rank\x18d \x01(\v2\x19.lockd.lease.v1.ClearRankH\x00R\tclearRankB\x04\n" +
 	"\x02op\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
@@ -7173,7 +7285,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x04boot\x18\x01 \x01(\x04R\x04boot\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x89\x05\n" +
+	"send_count\x18\x03 \x01(\x04R\tsendCount\"\x9d\x05\n" +
 	"\aAcquire\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x123\n" +
 	"\bone_shot\x18\x02 \x01(\v2\x18.lockd.lease.v1.NewLeaseR\aoneShot\x121\n" +
@@ -7194,10 +7306,16 @@ const file_lease_proto_rawDesc = "" +
 	"withdrawal\x18\x1e \x01(\v2\x1a.lockd.lease.v1.WithdrawalR\n" +
 	"withdrawal\x12\x1c\n" +
 	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x10\n" +
-	"\x03any\x18\x0e \x01(\bR\x03any\"7\n" +
+	"\x03any\x18\x0e \x01(\bR\x03any\x12\x12\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"K\n" +
 	"\tSuccessor\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
-	"\x05owner\x18\x02 \x01(\tR\x05owner\"%\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04rank\x18\x03 \x01(\x04R\x04rank\"d\n" +
+	"\tClearRank\x12+\n" +
+	"\x04lock\x18\x01 \x01(\v2\x17.lockd.lease.v1.LockRefR\x04lock\x12\x12\n" +
+	"\x04rank\x18\x02 \x01(\x04R\x04rank\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"%\n" +
 	"\n" +
 	"Withdrawal\x12\x17\n" +
 	"\await_ms\x18\x01 \x01(\x03R\x06waitMs\"\x88\x01\n" +
@@ -7556,7 +7674,7 @@ const file_lease_proto_rawDesc = "" +
 	" \x01(\bR\bisFenced\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
 	"\tresources\x18= \x03(\tR\tresourcesB\v\n" +
-	"\t_heard_ms\"\x93\x03\n" +
+	"\t_heard_ms\"\xa7\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -7570,9 +7688,10 @@ const file_lease_proto_rawDesc = "" +
 	"\x0earrival_number\x18\t \x01(\x04R\rarrivalNumber\x12\x10\n" +
 	"\x03any\x18\n" +
 	" \x01(\bR\x03any\x12\x1c\n" +
-	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x1f\n" +
+	"\tsupersede\x18F \x01(\bR\tsupersede\x12\x12\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\x12\x1f\n" +
 	"\vheld_leases\x18Z \x03(\fR\n" +
-	"heldLeases\"\x88\x06\n" +
+	"heldLeases\"\x9c\x06\n" +
 	"\bLockView\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04lock\x18\x02 \x01(\tR\x04lock\x12(\n" +
@@ -7597,7 +7716,8 @@ const file_lease_proto_rawDesc = "" +
 	"\fmore_holders\x18\x13 \x01(\bR\vmoreHolders\x12,\n" +
 	"\x05ahead\x18\x14 \x01(\v2\x16.lockd.lease.v1.WaiterR\x05ahead\x12\x12\n" +
 	"\x04pool\x18< \x03(\tR\x04pool\x129\n" +
-	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\"\x9f\x04\n" +
+	"\ffound_holder\x18E \x01(\v2\x16.lockd.lease.v1.HolderR\vfoundHolder\x12\x12\n" +
+	"\x04rank\x18d \x01(\x04R\x04rank\"\x9f\x04\n" +
 	"\tLeaseView\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x14\n" +
@@ -7714,7 +7834,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -7738,67 +7858,68 @@ var file_lease_proto_goTypes = []any{
 	(*Attempt)(nil),               // 19: lockd.lease.v1.Attempt
 	(*Acquire)(nil),               // 20: lockd.lease.v1.Acquire
 	(*Successor)(nil),             // 21: lockd.lease.v1.Successor
-	(*Withdrawal)(nil),            // 22: lockd.lease.v1.Withdrawal
-	(*Register)(nil),              // 23: lockd.lease.v1.Register
-	(*Registration)(nil),          // 24: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 25: lockd.lease.v1.ForgetLostLocks
-	(*KeepGrants)(nil),            // 26: lockd.lease.v1.KeepGrants
-	(*Batch)(nil),                 // 27: lockd.lease.v1.Batch
-	(*BatchOperation)(nil),        // 28: lockd.lease.v1.BatchOperation
-	(*ForgetLanes)(nil),           // 29: lockd.lease.v1.ForgetLanes
-	(*LaneRef)(nil),               // 30: lockd.lease.v1.LaneRef
-	(*BatchOutcome)(nil),          // 31: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 32: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 33: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 34: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 35: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 36: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 37: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 38: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 39: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 40: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 41: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 42: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 43: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 44: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 45: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 46: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 47: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 48: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 49: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 50: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 51: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 52: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 53: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 54: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 55: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 56: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 57: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 58: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 59: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 60: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 61: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 62: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 63: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 64: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 65: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 66: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 67: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 68: lockd.lease.v1.Freeze
-	(*AgeRecords)(nil),            // 69: lockd.lease.v1.AgeRecords
-	(*CopyRecords)(nil),           // 70: lockd.lease.v1.CopyRecords
-	(*Import)(nil),                // 71: lockd.lease.v1.Import
-	(*Activate)(nil),              // 72: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 73: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 74: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 75: lockd.lease.v1.Discard
-	(*Result)(nil),                // 76: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 77: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 78: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 79: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 80: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 81: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 82: lockd.lease.v1.Event
+	(*ClearRank)(nil),             // 22: lockd.lease.v1.ClearRank
+	(*Withdrawal)(nil),            // 23: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 24: lockd.lease.v1.Register
+	(*Registration)(nil),          // 25: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 26: lockd.lease.v1.ForgetLostLocks
+	(*KeepGrants)(nil),            // 27: lockd.lease.v1.KeepGrants
+	(*Batch)(nil),                 // 28: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 29: lockd.lease.v1.BatchOperation
+	(*ForgetLanes)(nil),           // 30: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 31: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 32: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 33: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 34: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 35: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 36: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 37: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 38: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 39: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 40: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 41: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 42: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 43: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 44: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 45: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 46: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 47: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 48: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 49: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 50: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 51: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 52: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 53: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 54: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 55: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 56: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 57: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 58: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 59: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 60: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 61: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 62: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 63: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 64: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 65: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 66: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 67: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 68: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 69: lockd.lease.v1.Freeze
+	(*AgeRecords)(nil),            // 70: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 71: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 72: lockd.lease.v1.Import
+	(*Activate)(nil),              // 73: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 74: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 75: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 76: lockd.lease.v1.Discard
+	(*Result)(nil),                // 77: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 78: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 79: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 80: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 81: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 82: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 83: lockd.lease.v1.Event
 }
 var file_lease_proto_depIdxs = []int32{
 	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
@@ -7807,142 +7928,144 @@ var file_lease_proto_depIdxs = []int32{
 	14,  // 3: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
 	17,  // 4: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
 	20,  // 5: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	33,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	50,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	51,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	55,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	56,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	57,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	64,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	35,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	37,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	40,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	41,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	43,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	44,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	46,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	68,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	71,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	72,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	73,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	74,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	75,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	66,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	52,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	53,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	34,  // 6: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	51,  // 7: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	52,  // 8: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	56,  // 9: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	57,  // 10: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	58,  // 11: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	65,  // 12: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	36,  // 13: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	38,  // 14: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	41,  // 15: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	42,  // 16: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	44,  // 17: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	45,  // 18: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	47,  // 19: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	69,  // 20: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	72,  // 21: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	73,  // 22: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	74,  // 23: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	75,  // 24: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	76,  // 25: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	67,  // 26: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	53,  // 27: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	54,  // 28: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
 	15,  // 29: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	59,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	48,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	23,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	25,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	49,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	27,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	29,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	26,  // 37: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
-	69,  // 38: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
-	70,  // 39: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
-	13,  // 40: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	13,  // 41: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 42: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	16,  // 43: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 44: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	16,  // 45: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	18,  // 46: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	19,  // 47: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 48: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	24,  // 49: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	22,  // 50: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	11,  // 51: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	77,  // 52: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	77,  // 53: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
-	16,  // 54: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	28,  // 55: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
-	0,   // 56: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 57: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	30,  // 58: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
-	6,   // 59: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 60: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	32,  // 61: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 62: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	34,  // 63: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	20,  // 64: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	34,  // 65: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 66: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	36,  // 67: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 68: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 69: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	38,  // 70: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 71: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	34,  // 72: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	34,  // 73: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	36,  // 74: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	19,  // 75: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	42,  // 76: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	45,  // 77: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	77,  // 78: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	47,  // 79: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	47,  // 80: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	47,  // 81: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 82: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	19,  // 83: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 84: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	65,  // 85: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	54,  // 86: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 87: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 88: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	58,  // 89: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 90: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	62,  // 91: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	63,  // 92: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	61,  // 93: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	39,  // 94: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	60,  // 95: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	65,  // 96: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	58,  // 97: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	65,  // 98: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	13,  // 99: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	67,  // 100: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	67,  // 101: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
-	65,  // 102: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	67,  // 103: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	67,  // 104: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	67,  // 105: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	67,  // 106: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	67,  // 107: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 108: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	77,  // 109: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	77,  // 110: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 111: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 112: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19,  // 113: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	34,  // 114: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	80,  // 115: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	54,  // 116: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	47,  // 117: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	65,  // 118: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	24,  // 119: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	31,  // 120: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	21,  // 121: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
-	0,   // 122: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 123: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 124: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 125: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 126: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 127: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	78,  // 128: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	79,  // 129: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	79,  // 130: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	78,  // 131: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	8,   // 132: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	77,  // 133: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	77,  // 134: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 135: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 136: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	137, // [137:137] is the sub-list for method output_type
-	137, // [137:137] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	60,  // 30: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	49,  // 31: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	24,  // 32: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	26,  // 33: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	50,  // 34: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	28,  // 35: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	30,  // 36: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	27,  // 37: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
+	70,  // 38: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	71,  // 39: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	22,  // 40: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
+	13,  // 41: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	13,  // 42: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 43: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	16,  // 44: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 45: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	16,  // 46: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	18,  // 47: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	19,  // 48: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 49: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	25,  // 50: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	23,  // 51: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	9,   // 52: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
+	11,  // 53: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	78,  // 54: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	78,  // 55: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
+	16,  // 56: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	29,  // 57: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 58: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 59: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	31,  // 60: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	6,   // 61: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 62: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	33,  // 63: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 64: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	35,  // 65: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	20,  // 66: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	35,  // 67: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 68: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	37,  // 69: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 70: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 71: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	39,  // 72: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 73: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	35,  // 74: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	35,  // 75: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	37,  // 76: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	19,  // 77: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	43,  // 78: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	46,  // 79: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	78,  // 80: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	48,  // 81: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	48,  // 82: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	48,  // 83: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 84: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	19,  // 85: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 86: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	66,  // 87: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	55,  // 88: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 89: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 90: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	59,  // 91: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 92: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	63,  // 93: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	64,  // 94: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	62,  // 95: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	40,  // 96: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	61,  // 97: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	66,  // 98: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	59,  // 99: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	66,  // 100: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	13,  // 101: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	68,  // 102: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	68,  // 103: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	66,  // 104: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	68,  // 105: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	68,  // 106: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	68,  // 107: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	68,  // 108: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	68,  // 109: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 110: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	78,  // 111: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	78,  // 112: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 113: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 114: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	19,  // 115: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	35,  // 116: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	81,  // 117: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	55,  // 118: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	48,  // 119: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	66,  // 120: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	25,  // 121: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	32,  // 122: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	21,  // 123: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	0,   // 124: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 125: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 126: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 127: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 128: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 129: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	79,  // 130: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	80,  // 131: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	80,  // 132: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	79,  // 133: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	8,   // 134: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	78,  // 135: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	78,  // 136: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 137: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 138: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	139, // [139:139] is the sub-list for method output_type
+	139, // [139:139] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -7988,19 +8111,20 @@ func file_lease_proto_init() {
 		(*Command_KeepGrants)(nil),
 		(*Command_AgeRecords)(nil),
 		(*Command_CopyRecords)(nil),
+		(*Command_ClearRank)(nil),
 	}
-	file_lease_proto_msgTypes[43].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[47].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[68].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[70].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[73].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[44].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[48].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[69].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[71].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[74].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   75,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

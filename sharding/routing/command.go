@@ -243,6 +243,8 @@ func homeOf(ring *ring.Ring, cmd *leasepb.Command) (hash uint64, several bool) {
 		return lease.IDFromBytes(op.EndLease.Lease).HomeHash(), false
 	case *leasepb.Command_Cancel:
 		return lease.HashNamespace(op.Cancel.Lock.GetNamespace()), false
+	case *leasepb.Command_ClearRank:
+		return lease.HashNamespace(op.ClearRank.Lock.GetNamespace()), false
 	case *leasepb.Command_ForceRelease:
 		return lease.HashNamespace(op.ForceRelease.Lock.GetNamespace()), false
 	}

@@ -83,6 +83,9 @@ func growingHashes(cmd *leasepb.Command) (hashes []uint64) {
 	if force := cmd.GetForceRelease(); force != nil {
 		return []uint64{lease.HashNamespace(force.GetLock().GetNamespace())}
 	}
+	if clearing := cmd.GetClearRank(); clearing != nil {
+		return []uint64{lease.HashNamespace(clearing.GetLock().GetNamespace())}
+	}
 	if release := cmd.GetRelease(); release != nil {
 		for _, namespace := range release.Namespaces {
 			hashes = append(hashes, lease.HashNamespace(namespace))

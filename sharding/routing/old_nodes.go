@@ -57,6 +57,26 @@ func requireAnyFormat(t *Topology, cmd *leasepb.Command) error {
 	return nil
 }
 
+// rankFormat is the first format with ranks.
+const rankFormat = 7
+
+var errNoRanks = &api.InvalidError{
+	Field: "rank", Reason: "works only when the cluster is at format 7: upgrade all nodes first",
+}
+
+// requireRankFormat refuses an acquire with a rank, or the clearing of one, while an older replica would not know it
+// (R41). Otherwise it makes such a command raise a group that is behind the cluster.
+func requireRankFormat(t *Topology, cmd *leasepb.Command) error {
+	if cmd.GetAcquire().GetRank() == 0 && cmd.GetClearRank() == nil {
+		return nil
+	}
+	if t.ClusterFormat < rankFormat {
+		return errNoRanks
+	}
+	cmd.Format = max(cmd.Format, rankFormat)
+	return nil
+}
+
 // errNoWithdrawals has the status and the field with which an older node refuses a withdrawal, so that clients need
 // only one fallback.
 var errNoWithdrawals = &api.InvalidError{

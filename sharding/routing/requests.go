@@ -145,6 +145,9 @@ func (c *Requests) NewCommand(cmd *leasepb.Command) (e *LeaderRequest, answer fu
 	if err := checkSlots(t, cmd.GetAcquire()); err != nil {
 		return nil, nil, err
 	}
+	if err := requireRankFormat(t, cmd); err != nil {
+		return nil, nil, err
+	}
 	if err := checkSupersede(t, cmd); err != nil {
 		return nil, nil, err
 	}
@@ -266,7 +269,7 @@ func (c *Requests) AddQuotas(cmd *leasepb.Command) {
 	case *leasepb.Command_CreateLease, *leasepb.Command_Acquire, *leasepb.Command_Prepare, *leasepb.Command_Batch:
 		cmd.MaxGroupBytes, cmd.MaxLeasesPerCaller = c.Quotas.GroupBytes, c.Quotas.LeasesPerCaller
 		c.lowerQuotaForFullNodes(cmd)
-	case *leasepb.Command_Release, *leasepb.Command_ForceRelease:
+	case *leasepb.Command_Release, *leasepb.Command_ForceRelease, *leasepb.Command_ClearRank:
 		if cmd.Key != nil { // a release that ends nothing needs room for its key (R8)
 			cmd.MaxGroupBytes = c.Quotas.GroupBytes
 			c.lowerQuotaForFullNodes(cmd)
