@@ -104,6 +104,7 @@ type Problem struct {
 type Successor struct {
 	LeaseID string `json:"lease_id"`
 	Owner   string `json:"owner"`
+	Rank    uint64 `json:"rank,omitzero"`
 }
 
 // BlockingLock is one of several locks that could not be granted.

@@ -48,6 +48,22 @@ type AcquireRequest struct {
 	RequestedMode
 	// Supersede cancels the waiting requests for the lock that also have it, and takes the place of the first.
 	Supersede bool `json:"supersede,omitzero"`
+	// Rank implies Supersede. The request is superseded if the lock remembers a greater one.
+	Rank uint64 `json:"rank,omitzero"`
+}
+
+// MaxRank is the greatest rank of an acquire. The smallest is 1.
+const MaxRank = 1<<53 - 1
+
+// ClearRankRequest is the body of POST /v1/namespaces/{ns}/locks/{lock}/clear-rank.
+type ClearRankRequest struct {
+	Reason string `json:"reason"`
+	Rank   uint64 `json:"rank,omitzero"` // only if the lock has this one
+}
+
+// ClearedRank is the response to a ClearRankRequest.
+type ClearedRank struct {
+	Cleared bool `json:"cleared"` // false if the lock had no rank, or another one
 }
 
 // MultilockRequest is the body of POST /v1/multilock/acquire.
@@ -153,7 +169,8 @@ type LockState struct {
 	// ClosedForMillis is how long a lock-delay still keeps the lock closed.
 	ClosedForMillis int64  `json:"closed_for_ms"`
 	LastToken       uint64 `json:"last_token"`
-	Index           uint64 `json:"index"` // grows with each change of the lock
+	Index           uint64 `json:"index"`         // grows with each change of the lock
+	Rank            uint64 `json:"rank,omitzero"` // the greatest one that the lock remembers
 }
 
 // ListPage is the answer of GET /v1/namespaces, or of GET /v1/namespaces/{ns}/locks.
@@ -189,6 +206,7 @@ type Waiter struct {
 	Metadata     map[string]string `json:"metadata"`
 	Supersede    bool              `json:"supersede,omitzero"` // a later request with Supersede cancels this one
 	Any          bool              `json:"any,omitzero"`       // the request leaves the queue if it gets another lock
+	Rank         uint64            `json:"rank,omitzero"`
 }
 
 // Event is the data of an event in GET /v1/namespaces/{ns}/events.

@@ -195,6 +195,36 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
 
+  /v1/namespaces/{namespace}/locks/{lock}/clear-rank:
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
+    post:
+      tags: [locks]
+      operationId: clearRank
+      x-lockd-needs: force
+      summary: Make a lock forget its greatest rank.
+      description: |
+        Holders and waiting requests stay. Every call is in the audit log. Before format 7, the response is 400.
+      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClearRankRequest"}}}}
+      responses:
+        "200":
+          description: Whether a rank was cleared.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/ClearedRank"}}}
+        "400": {$ref: "#/components/responses/InvalidRequest"}
+        "401": {$ref: "#/components/responses/Unauthenticated"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
+        "422": {$ref: "#/components/responses/IdempotencyMismatch"}
+        "429": {$ref: "#/components/responses/QuotaExceeded"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
   /v1/namespaces/{namespace}/locks/{lock}:
     parameters:
       - {$ref: "#/components/parameters/Namespace"}
@@ -1560,6 +1590,7 @@ paths:
               properties:
                 token: {type: integer, format: int64, minimum: 1}
                 closed_after: {type: integer, format: int64, description: "In place of `token`: opens a closed lock, if this is still its last token."}
+                rank: {type: integer, format: int64, description: "In place of `token`: clears the rank of the lock, if it is still this one."}
                 reason: {type: string}
                 at_once: {type: string, description: "Not empty: others can acquire the lock immediately."}
       responses:
@@ -1704,7 +1735,7 @@ components:
         `lock_held`: others hold it, and did not release it within `wait`. `mode_conflict`: this lease has the lock in another
         mode or with other permits, or the lock has another limit or pool now. `not_holder`: the Idempotency-Key succeeded
         before, and that grant has been released since. `withdrawn`: the Idempotency-Key was withdrawn with `cancel`.
-        `superseded`: a newer acquire with `supersede` has replaced this one.
+        `superseded`: a newer acquire with `supersede` has replaced this one, or the lock remembers a greater `rank`.
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     NotHolder:
       description: "`not_holder`: the lock is not held, or not under that token."
@@ -1810,6 +1841,7 @@ components:
             409 `superseded`. A refused acquire cancels nothing. A retry with the same Idempotency-Key never cancels a
             newer request, and may have another `wait`. Until all nodes are upgraded to a version that has this member,
             the response is 400.
+        rank: {$ref: "#/components/schemas/Rank", description: "Implies `supersede`. The acquire gets 409 `superseded` if the lock has queued or granted a greater rank in the last 24 hours. Before format 7, the response is 400."}
         wait: {$ref: "#/components/schemas/Duration", description: "How long to wait in the queue: at most 10m, by default not at all."}
         metadata: {$ref: "#/components/schemas/Metadata"}
     Grant:
@@ -1870,6 +1902,18 @@ components:
         reason: {type: string, maxLength: 1024, description: For the audit log and the watchers.}
         token: {$ref: "#/components/schemas/Token"}
         lock_delay: {$ref: "#/components/schemas/ReleaseDelay", description: "At most 24h; `0s` also opens a closed lock. With the TTL of the holder's lease or more, the next one begins when the former holder has stopped: the delay is extended if the holder may rely on a longer TTL that it had before."}
+    Rank: {type: integer, format: int64, minimum: 1, maximum: 9007199254740991, description: "Orders superseding acquires, like the number of a CI run."}
+    ClearRankRequest:
+      type: object
+      required: [reason]
+      properties:
+        reason: {type: string, maxLength: 1024, description: For the audit log.}
+        rank: {$ref: "#/components/schemas/Rank", description: "Clear it only if the lock has this one."}
+    ClearedRank:
+      type: object
+      required: [cleared]
+      properties:
+        cleared: {type: boolean, description: "False if the lock had no rank, or another one."}
     ForceReleaseLeaseRequest:
       type: object
       required: [reason]
@@ -1932,6 +1976,7 @@ components:
         position: {type: integer, format: int64, minimum: 1, description: 1 is next.}
         supersede: {type: boolean, description: "A newer acquire with `supersede` replaces this request; absent otherwise."}
         any: {type: boolean, description: "The request leaves the queue if it gets another lock; absent otherwise."}
+        rank: {$ref: "#/components/schemas/Rank", description: "Absent if the request has none."}
         queued_at: {type: string, format: date-time, description: "By the clock of a node; absent if it is not known."}
         waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
         metadata: {$ref: "#/components/schemas/Metadata"}
@@ -1952,6 +1997,7 @@ components:
         queue: {type: array, maxItems: 100, items: {$ref: "#/components/schemas/Waiter"}, description: The first 100.}
         queue_length: {type: integer, format: int64, minimum: 0}
         closed_for_ms: {type: integer, format: int64, minimum: 0, description: While a lock-delay runs.}
+        rank: {$ref: "#/components/schemas/Rank", description: "The greatest one that the lock remembers; absent if it has none."}
         last_token: {$ref: "#/components/schemas/Index", description: Never below the last token granted; of a free lock it may be higher.}
         index: {$ref: "#/components/schemas/Index"}
     Reserved: {type: boolean, const: true, description: "A multi-lock that is not decided yet, or a forced release in progress, has reserved the lock: nobody else is granted it meanwhile. Absent otherwise."}
@@ -2892,6 +2938,7 @@ components:
           properties:
             lease_id: {$ref: "#/components/schemas/LeaseID"}
             owner: {$ref: "#/components/schemas/Owner"}
+            rank: {$ref: "#/components/schemas/Rank", description: "Absent if it has none."}
         field: {type: string, description: "For `invalid_request`: the member, parameter or header that is wrong."}
         retry_after_ms: {type: integer, format: int64, minimum: 1, description: When it is worth trying again.}
         quota:

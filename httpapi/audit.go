@@ -25,7 +25,7 @@ var auditedVerbs = []access.Verb{access.Force, access.Operate, access.Backup, ac
 // secret. Others may be: a client can send the secret of a lease to the wrong route.
 var auditedMembers = []string{
 	"accept_data_loss", "add", "audience", "closed_for", "grace", "lock_delay", "lost", "name", "name_claim", "node",
-	"reason", "renew_by_secret", "replicas", "rules", "token", "ttl", "uses", "weight",
+	"rank", "reason", "renew_by_secret", "replicas", "rules", "token", "ttl", "uses", "weight",
 }
 
 // handleAudited calls the handler between two lines of the audit log. If the first one cannot

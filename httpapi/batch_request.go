@@ -217,7 +217,7 @@ func (op *batchOperation) setMember(name []byte, value jsontext.Value) error {
 		refusal = noWaitInBatch
 	case "resize":
 		refusal = noResizeInBatch
-	case "supersede":
+	case "supersede", "rank":
 		refusal = "is not possible in a batch, which never waits: use the route for a single lock"
 	case "ttl", "owner", "metadata":
 		refusal = "belongs beside operations: it applies to all acquires of the batch"

@@ -172,6 +172,8 @@ func fakeResult(cmd *leasepb.Command) *leasepb.Result {
 		return result
 	case *leasepb.Command_EndLease:
 		return &leasepb.Result{Released: []*leasepb.Grant{{Namespace: "jobs", Lock: "nightly", Token: 42, Lease: op.EndLease.Lease}}}
+	case *leasepb.Command_ClearRank:
+		return &leasepb.Result{Cancelled: true}
 	case *leasepb.Command_ForceRelease:
 		return &leasepb.Result{Released: []*leasepb.Grant{{Namespace: "jobs", Lock: "nightly", Token: 42, Lease: fakeID[:]}}}
 	}

@@ -133,6 +133,7 @@ func (s *tellingService) WatchEvents(context.Context, api.EventsRead) (iter.Seq2
 // routesWithOtherNames can return names that the request does not have. tellingService must make each of them do so.
 var routesWithOtherNames = []string{
 	"POST " + lockPathPattern + "/acquire", "POST " + lockPathPattern + "/release",
+	"POST " + lockPathPattern + "/clear-rank",
 	"POST " + lockPathPattern + "/force-release", "POST /v1/multilock/acquire", "POST /v1/multilock/release",
 	"GET /v1/namespaces", "GET /v1/namespaces/{namespace}/locks", "GET /v1/namespaces/{namespace}/events",
 	"GET /v1/leases", "GET /v1/leases/{lease}", "DELETE /v1/leases/{lease}", "POST /v1/leases/{lease}/force-release",

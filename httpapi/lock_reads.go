@@ -244,6 +244,7 @@ func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 		if w.Any {
 			a.writeBool("any", true)
 		}
+		a.writeRank(w.Rank)
 		if w.AtUnixMs != 0 {
 			a.writeTimestamp("queued_at", w.AtUnixMs)
 			a.writeInt64("waited_ms", max(now.UnixMilli()-w.AtUnixMs, 0))
@@ -252,6 +253,7 @@ func (a *jsonWriter) writeLockView(v *leasepb.LockView, now time.Time) {
 	})
 	a.writeInt64("queue_length", v.QueueLength)
 	a.writeLockDelayLeft(v)
+	a.writeRank(v.Rank)
 	a.writeUint64("last_token", v.LastToken)
 	a.writeUint64("index", v.Index)
 }

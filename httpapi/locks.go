@@ -13,7 +13,7 @@ import (
 )
 
 // lockActions are the last path segments of the routes that act on one lock.
-var lockActions = []string{"acquire", "release", "verify", "force-release"}
+var lockActions = []string{"acquire", "release", "verify", "force-release", "clear-rank"}
 
 // requestedMode is how a lock is asked for.
 type requestedMode struct {
@@ -93,8 +93,9 @@ type acquireOptions struct {
 	Owner    ownerText  `json:"owner"`
 	Wait     waitTime   `json:"wait"`
 	Metadata metadata   `json:"metadata"`
-	// supersede is a member only of the acquire of one lock.
+	// supersede and rank are members only of the acquire of one lock.
 	supersede bool
+	rank      uint64
 	// wantsAny is the member "any" of a multi-lock.
 	wantsAny bool
 }
@@ -104,6 +105,7 @@ type acquireOptions struct {
 func (t *acquireOptions) acquireCommand(secrets *leaseProofs, locks []*leasepb.LockRequest) (*leasepb.Acquire, error) {
 	a := &leasepb.Acquire{Locks: locks, WaitMs: roundUpToMillis(t.Wait), Metadata: t.Metadata, Supersede: t.supersede}
 	a.Any = t.wantsAny
+	a.Rank = t.rank
 	if t.Lease == nil {
 		a.OneShot = &leasepb.NewLease{Owner: string(t.Owner), TtlMs: roundUpToMillis(cmp.Or(t.TTL, defaultTTL)), Metadata: t.Metadata}
 		return a, nil
@@ -122,8 +124,9 @@ func (t *acquireOptions) acquireCommand(secrets *leaseProofs, locks []*leasepb.L
 type acquireRequest struct {
 	acquireOptions
 	requestedMode
-	Resize    bool `json:"resize"` // the limit becomes that of the lock
-	Supersede bool `json:"supersede"`
+	Resize    bool   `json:"resize"` // the limit becomes that of the lock
+	Supersede *bool  `json:"supersede"`
+	Rank      number `json:"rank"`
 }
 
 func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireRequest) error {
@@ -135,7 +138,13 @@ func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireReq
 	}
 	wanted := req.lockRequest(x.namespace, x.pathVars[1])
 	wanted.Resize = req.Resize
-	req.supersede = req.Supersede
+	req.supersede, req.rank = req.Rank != 0, uint64(req.Rank)
+	if req.Supersede != nil {
+		req.supersede = *req.Supersede
+	}
+	if req.rank != 0 && !req.supersede {
+		return invalidField("supersede", "cannot be false with a rank")
+	}
 	locks := []*leasepb.LockRequest{wanted}
 	if isWithdrawal(r) {
 		return s.withdrawAcquire(x, r, &req.acquireOptions, locks)
@@ -166,10 +175,11 @@ func (s *Server) acquireLock(x *requestContext, r *http.Request, req *acquireReq
 
 // writeSuccessor names the request that has superseded another. Whoever may acquire a lock may read it, and so could
 // see the same lease and owner in its queue.
-func (a *jsonWriter) writeSuccessor(e *lease.SupersededError) {
+func (a *jsonWriter) writeSuccessor(e *lease.SupersededError, rank uint64) {
 	a.beginObject("superseded_by")
 	a.writeLeaseID(e.Lease[:])
 	a.writeString("owner", e.Owner)
+	a.writeRank(rank)
 	a.endObject()
 }
 

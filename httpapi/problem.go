@@ -171,7 +171,7 @@ func (x *requestContext) writeErrorDetails(h http.Header, err error) {
 			a.writeBool("cancelled", true)
 		}
 	case errors.As(err, &superseded):
-		a.writeSuccessor(superseded)
+		a.writeSuccessor(superseded, successorRank(err))
 	case matchesType[results.ForcedEndError](err):
 		a.writeBool("forced", true)
 	case errors.As(err, &bad):

@@ -62,6 +62,8 @@ func (s *Server) allRoutes() []*route {
 		{method: http.MethodGet, path: lockPathPattern + "/verify", needs: access.Read, handler: s.verifyToken, knownParams: []string{"token", "holders_after"}},
 		{method: http.MethodPost, path: lockPathPattern + "/force-release", needs: access.Force, action: "force_release",
 			handler: withBody(maxBodyBytes, s.forceOrReopenLock)},
+		{method: http.MethodPost, path: lockPathPattern + "/clear-rank", needs: access.Force, action: "clear_rank",
+			handler: withBody(maxBodyBytes, s.clearRank)},
 		{method: http.MethodGet, path: lockPathPattern, needs: access.Read, handler: s.getLock, knownParams: []string{"consistency", "index", "wait", "holders_after"}},
 		{method: http.MethodGet, path: "/v1/namespaces/{namespace}/locks", needs: access.Read, handler: s.getLocks, knownParams: []string{"prefix", "contains", "held", "limit", "after"}},
 		{method: http.MethodGet, path: "/v1/waits", needs: access.Read, handler: s.getWaits, knownParams: []string{"limit"}},

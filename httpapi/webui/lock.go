@@ -36,6 +36,8 @@ type notice struct {
 	Text  string
 	// OpensIn is the time after which the next one can have a lock that was taken away.
 	OpensIn countdown
+	// KeepsHolders is set after a success that lets nobody else have the lock.
+	KeepsHolders bool
 }
 
 // event is an event of a lock.
@@ -145,6 +147,10 @@ func (p *pages) takeLock(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	form, formErr := url.ParseQuery(string(body))
+	if formErr == nil && form.Has("rank") {
+		p.clearRank(w, r, form)
+		return
+	}
 	if formErr == nil && form.Has("closed_after") {
 		p.openLock(w, r, form)
 		return

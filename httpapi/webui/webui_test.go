@@ -56,6 +56,16 @@ func (f *fakeREST) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f.writeEvents(w, r)
 	case path == f.lock.LockName.Path():
 		f.write(w, f.lock)
+	case path == f.lock.LockName.Path()+"/clear-rank":
+		var request api.ClearRankRequest
+		if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
+			f.t.Error(err)
+		}
+		isCleared := request.Rank == 0 || request.Rank == f.lock.Rank
+		if isCleared {
+			f.lock.Rank = 0
+		}
+		f.write(w, api.ClearedRank{Cleared: isCleared})
 	case path == f.lock.LockName.Path()+"/force-release":
 		var request api.ForceReleaseRequest
 		if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
