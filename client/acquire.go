@@ -86,6 +86,7 @@ type acquisition struct {
 	closedAnswers int  // in a row: see isClosedThroughout
 
 	confirmedAt time.Duration // until then, the key was certainly not superseded
+	rank        uint64        // 0 for none
 }
 
 // openRequest is a request that has no response yet.
@@ -124,6 +125,9 @@ func (c *Client) acquire(
 	if err := cmp.Or(checkWants(wants), o.check(c)); err != nil {
 		return nil, a.describe(err)
 	}
+	if rank := wants[0].Rank; rank != nil {
+		a.rank = *rank // all sends must have the same one
+	}
 	c.awaitFirstNode(ctx)
 	g.waits.RLock()
 	defer g.waits.RUnlock()
@@ -141,6 +145,9 @@ func (c *Client) acquire(
 	case l != nil || err != nil:
 	case a.doubt != nil:
 		l, err = a.acquireInDoubt()
+	case a.rank != 0:
+		ranked := a // only this copy escapes to the heap
+		l, err = ranked.acquireByRank()
 	case a.supersedes():
 		ordered := a // only this copy escapes to the heap
 		l, err = ordered.acquireInOrder()
@@ -158,6 +165,9 @@ func checkWants(wants []Want) error {
 	for _, w := range wants {
 		if w.Supersede && len(wants) > 1 {
 			return errors.New("a Want with Supersede cannot be combined with other locks")
+		}
+		if err := w.checkRank(len(wants)); err != nil {
+			return err
 		}
 		if err := w.Pool.check(); err != nil {
 			return err

@@ -23,6 +23,7 @@ func (a *acquisition) acquireRequest(wait time.Duration) *Request {
 	needsOwnRoute := a.wants[0].Resize || a.supersedes() // a multi-lock can do neither
 	if len(a.names) == 1 && !a.wantsAny() && (survivesProxies(a.names[0]) || needsOwnRoute) {
 		body := &api.AcquireRequest{AcquireOptions: options, RequestedMode: modes[0], Supersede: a.supersedes()}
+		body.Rank = a.rank
 		return newLockRequest(a.names[0], "acquire", a.key, body)
 	}
 	body := &api.MultilockRequest{AcquireOptions: options}

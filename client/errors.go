@@ -64,6 +64,9 @@ func (e *Error) Error() string {
 	if e.Code == api.LockHeld {
 		return e.describeHolders()
 	}
+	if by := e.SupersededBy; by != nil && by.Rank != 0 {
+		return fmt.Sprintf("superseded by rank %d of %q", by.Rank, cmp.Or(by.Owner, by.LeaseID))
+	}
 	if by := e.SupersededBy; by != nil && cmp.Or(by.Owner, by.LeaseID) != "" {
 		return fmt.Sprintf("superseded by %q", cmp.Or(by.Owner, by.LeaseID))
 	}

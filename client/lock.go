@@ -216,6 +216,10 @@ type Want struct {
 	// Supersede cancels the waiting call that also has it, which returns ErrSuperseded, and takes its place in the
 	// queue. A TryLock that is refused cancels nothing. It cannot be combined with other locks.
 	Supersede bool
+	// Rank implies Supersede, and orders the calls by a number from 1 to api.MaxRank, such as that of a CI run. The
+	// call returns ErrSuperseded if the lock has accepted a greater one in the last 24 hours. It is a pointer so that a
+	// number which failed to parse is an error, and not a call without a rank.
+	Rank *uint64
 }
 
 func (w Want) allowsOtherHolders() bool {

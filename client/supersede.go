@@ -1,6 +1,8 @@
 package client
 
 import (
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -27,7 +29,27 @@ func (p waitPlan) withShortRequests() waitPlan {
 	return p
 }
 
-func (a *acquisition) supersedes() bool { return a.wants[0].Supersede }
+func (w Want) supersedes() bool { return w.Supersede || w.Rank != nil }
+
+func (a *acquisition) supersedes() bool { return a.wants[0].supersedes() }
+
+func (w Want) checkRank(lockCount int) error {
+	switch {
+	case w.Rank == nil:
+	case *w.Rank < 1 || *w.Rank > api.MaxRank:
+		return fmt.Errorf("the Rank %d is not from 1 to %d", *w.Rank, uint64(api.MaxRank))
+	case lockCount > 1:
+		return errors.New("a Want with a Rank cannot be combined with other locks")
+	}
+	return nil
+}
+
+// acquireByRank takes the ordinary route for a call with a rank. The cluster orders such calls by their numbers,
+// whichever arrives first, so the call does not wait for the client's earlier ones and does not end them.
+func (a *acquisition) acquireByRank() (*Lock, error) {
+	a.key, a.plan = rand.Text(), a.plan.withShortRequests()
+	return a.takeOrdinaryRoute()
+}
 
 // noteStillWaiting records a refusal with ErrHeld, which a superseded key does not get. It was made at the end of the
 // request's wait, and may have been received much later.

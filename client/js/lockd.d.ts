@@ -80,6 +80,11 @@ export interface RequestOptions {
    * with a SupersededError. It needs a single name.
    */
   supersede?: boolean;
+  /**
+   * Implies `supersede`, and orders the requests by a positive integer, such as the number of a CI run. The request
+   * rejects with a SupersededError if the lock has accepted a greater one in the last 24 hours.
+   */
+  rank?: number;
   /** Shown to others with the lock. */
   metadata?: Record<string, string>;
   /** Replaces the client's `owner`. */
@@ -165,6 +170,7 @@ export interface Waiter {
   waited_ms: number;
   metadata?: Record<string, string>;
   supersede?: boolean;
+  rank?: number;
   /** The request leaves this queue if it gets another lock first. */
   any?: boolean;
 }
@@ -173,6 +179,7 @@ export interface Waiter {
 export interface Successor {
   lease_id: string;
   owner: string;
+  rank?: number;
 }
 
 /** A lock as the REST API describes it. */
@@ -191,6 +198,8 @@ export interface LockState {
   queue_length: number;
   /** The rest of a lock-delay. */
   closed_for_ms?: number;
+  /** The greatest rank that the lock remembers. */
+  rank?: number;
   last_token: number;
   /** Grows with each change of the lock. */
   index: number;

@@ -161,7 +161,7 @@ class LockLost(LockdError):
 class Superseded(LockdError):
     """A newer request with supersede has taken the place of this one. A retry would cancel that request.
 
-    superseded_by is a dictionary with its "owner" and "lease_id".
+    superseded_by is a dictionary with its "owner" and "lease_id", and its "rank" if it has one.
     """
 
     def __init__(self, text: str, problem: "dict | None" = None, status: int = 0) -> None:
@@ -325,7 +325,7 @@ class Client:
         self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False,
+        hold: float = 0, any: bool = False, rank: "int | None" = None,
     ):
         """Take a lock, or several at once, and return a Lock for a with statement.
 
@@ -346,6 +346,8 @@ class Client:
                  implies slots, and a limit of its length. All clients name the same list.
         supersede cancels the waiting requests for the lock that also have it, and takes the place
                  of the first. They raise Superseded. It needs a single name.
+        rank     implies supersede, and orders the requests by a number from 1, such as that of a CI
+                 run. It raises Superseded if the lock has accepted a greater one in the last 24 hours.
         ttl and owner replace those of the client. metadata is shown to others with the lock.
         hold     is how many seconds after the grant others get the lock at the earliest, even if it is
                  released or the process crashes. With wait=0, a job that every replica starts at
@@ -355,7 +357,7 @@ class Client:
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
         )
         return Lock._take(self, want, on_lost, _is_with_next(sys._getframe().f_back))
 
@@ -364,7 +366,7 @@ class Client:
         limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False,
+        hold: float = 0, any: bool = False, rank: "int | None" = None,
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
@@ -374,7 +376,7 @@ class Client:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
@@ -1630,7 +1632,7 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
-        any: bool = False,
+        any: bool = False, rank: "int | None" = None,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
         self.is_any = bool(any)
@@ -1642,6 +1644,10 @@ class _Want:
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
+        self.rank = rank
+        if rank is not None:
+            _check_rank(rank, names)
+            supersede = True
         self.supersedes = supersede
         for argument, seconds in ("wait", self.wait), ("ttl", self.ttl), ("hold", hold):
             _check_seconds(argument, seconds)
@@ -1659,6 +1665,8 @@ class _Want:
         self.body = {"ttl": _format_duration(max(self.ttl, hold)), "owner": self.owner, **_metadata_terms(metadata)}
         if supersede:
             self.body["supersede"] = True
+        if rank is not None:
+            self.body["rank"] = rank
         if supersede or not any and _fits_in_path(self.names):  # multi-locks cannot supersede
             self.path = _route(*self.names[0], "/acquire")
             self.body.update(terms)
@@ -1703,6 +1711,15 @@ class _Want:
         return _Message(self.path, dict(self.body, wait=_format_duration(wait)), key, self.namespace)
 
 
+def _check_rank(rank: object, names: "Sequence[str]") -> None:
+    if isinstance(rank, bool) or not isinstance(rank, int):
+        raise TypeError("rank must be an int, not %r" % (rank,))
+    if not 1 <= rank < 2**53:
+        raise ValueError("rank must be from 1 to %d" % (2**53 - 1))
+    if len(names) != 1:
+        raise ValueError("rank needs a single lock")
+
+
 class _SupersedeLine:
     """The superseding calls of a client for one lock that are running or being withdrawn."""
 
@@ -1737,7 +1754,11 @@ class _Wait(_CallerJob):
         self.grant = None
 
     def start(self) -> None:
-        if self.want.supersedes:
+        if self.want.rank is not None:  # the cluster orders such calls by their numbers, whichever arrives first
+            now = _clock()
+            end = max(self.end, now + min(self.wait, _COPY_WAIT))  # as a try, a brief wait would supersede nothing
+            self.attempt(_WaitPlan(now, end, _SHORT_REQUEST_WAIT), self.handle_outcome)
+        elif self.want.supersedes:
             self.join_line()
         elif self.wait <= 0:
             self.try_now()
@@ -3311,6 +3332,8 @@ def _error_of(status, problem):
     if code == "superseded":
         successor = problem.get("superseded_by", {})
         name = successor.get("owner") or successor.get("lease_id")
+        if "rank" in successor:
+            return Superseded('superseded by rank %s of "%s"' % (successor["rank"], name), problem, status)
         return Superseded('superseded by "%s"' % name if name else "superseded by a newer request", problem, status)
     text = problem.get("detail") or code or "status %d from something that is not lockd" % status
     if problem.get("field") == "any":  # an older node says only that it does not know the member

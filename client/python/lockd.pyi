@@ -35,7 +35,7 @@ class LockLost(LockdError):
 
 
 class Superseded(LockdError):
-    superseded_by: dict[str, str]
+    superseded_by: dict[str, Any]
 
 
 class ClientClosed(LockdError):
@@ -82,6 +82,7 @@ class Client:
         slots: bool = ...,
         pool: Sequence[str] | None = ...,
         supersede: bool = ...,
+        rank: int | None = ...,
         ttl: float | None = ...,
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
@@ -102,6 +103,7 @@ class Client:
         slots: bool = ...,
         pool: Sequence[str] | None = ...,
         supersede: bool = ...,
+        rank: int | None = ...,
         ttl: float | None = ...,
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,
@@ -207,6 +209,7 @@ class _Want:
         slots: bool = ...,
         pool: Sequence[str] | None = ...,
         supersede: bool = ...,
+        rank: int | None = ...,
         ttl: float | None = ...,
         owner: str | None = ...,
         metadata: Mapping[str, str] | None = ...,

@@ -103,6 +103,7 @@ class Client:
         slots: bool = False,
         pool: Sequence[str] | None = None,
         supersede: bool = False,
+        rank: int | None = None,
         ttl: float | None = None,
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -119,7 +120,7 @@ class Client:
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
-            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
         ))
 
     async def acquire(
@@ -132,6 +133,7 @@ class Client:
         slots: bool = False,
         pool: Sequence[str] | None = None,
         supersede: bool = False,
+        rank: int | None = None,
         ttl: float | None = None,
         owner: str | None = None,
         metadata: Mapping[str, str] | None = None,
@@ -146,7 +148,7 @@ class Client:
         """
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
-            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold,
+            any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
         ))
         return await block.acquire(on_lost)
 

@@ -33,6 +33,20 @@ await_queue(name)
 other.close()
 say(type(waiting.exception()).__name__, client.state(name)["queue_length"])
 `, []string{"ClientClosed 0"}},
+		{"the greatest rank wins, in any order of one client's calls", `
+holder = client.lock("deploys/ranked")
+calls = {rank: start(client.lock, "deploys/ranked", rank=rank) for rank in [7, 2**53 - 1, *range(20, 30)]}
+newest = calls.pop(2**53 - 1)
+say({type(call.exception()).__name__ for call in calls.values()})
+holder.release()
+newest.result().release()
+e = start(client.mutex("deploys/ranked", rank=8).acquire).exception()
+say(e.superseded_by["rank"], client.state("deploys/ranked")["rank"], "by rank 9007199254740991" in str(e))
+for rank in 0, 2**53, "7", True:
+    say(type(start(client.lock, "a", rank=rank).exception()).__name__)
+`, []string{
+			"{'Superseded'}", "9007199254740991 9007199254740991 True", "ValueError", "ValueError", "TypeError", "TypeError",
+		}},
 		{"several locks are refused", `
 try:
     client.lock("a", "b", supersede=True)

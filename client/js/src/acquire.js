@@ -131,7 +131,7 @@ class Acquisition {
     const common = { namespace, key: randomUUID(), heldLeases: this.want.heldLeases };
     if (supersede) { // which multi-locks refuse
       const path = `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/acquire?lock=${encodeURIComponent(lock)}`;
-      return { ...common, path, body: { ...terms, ...options, supersede } };
+      return { ...common, path, body: { ...terms, ...options, supersede, rank: this.want.rank } };
     }
     const { anyOrder } = this.want;
     const any = anyOrder && true; // older nodes refuse the member even if it is false

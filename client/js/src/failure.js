@@ -80,7 +80,8 @@ class Failure {
       const successor = this.problem.superseded_by;
       const name = successor && (successor.owner || successor.lease_id);
       const by = name ? JSON.stringify(name) : "a newer request";
-      return new SupersededError(`${action}: superseded by ${by}`, successor);
+      const rank = successor?.rank ? `rank ${successor.rank} of ` : "";
+      return new SupersededError(`${action}: superseded by ${rank}${by}`, successor);
     }
     const where = this.code === "" ? `${describeNode(this.node)}: ` : "";
     return new LockdError(`${action}: ${where}${this.detail}`, { code: this.code, status: this.status });

@@ -23,6 +23,7 @@ const { FailureLog } = require("./failure");
  * @property {boolean} [slots]
  * @property {string[]} [pool]
  * @property {boolean} [supersede]
+ * @property {number} [rank] only with supersede
  * @property {Record<string, string>} [metadata]
  * @property {string} owner
  * @property {number} ttlMs

@@ -69,6 +69,7 @@ const REQUEST_OPTIONS = {
   slots: flag,
   pool: [(value) => Array.isArray(value) && value.length > 0 && value.every(isString), "a non-empty array of strings"],
   supersede: flag,
+  rank: count,
   metadata,
   owner: text,
   ttlMs,

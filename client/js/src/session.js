@@ -113,13 +113,17 @@ class Session {
     if (names.length === 0) {
       throw new TypeError("no lock is named");
     }
-    if (options.supersede && names.length > 1) {
-      throw new TypeError("the option supersede needs a single lock");
+    const { rank, supersede = rank !== undefined } = options;
+    if (rank !== undefined && !supersede) {
+      throw new TypeError("the option supersede cannot be false with a rank");
     }
-    const { limit, permits, slots, pool, supersede, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
+    if (supersede && names.length > 1) {
+      throw new TypeError(`the option ${rank === undefined ? "supersede" : "rank"} needs a single lock`);
+    }
+    const { limit, permits, slots, pool, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
     const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0 } = options;
     const want = {
-      names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede,
+      names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede, rank,
       ttlMs: Math.round(ttlMs),
       holdMs: Math.round(holdMs),
       slots: slots || undefined, // older nodes refuse the member even if it is false

@@ -115,6 +115,10 @@ class SupersedeOrder {
    */
   async acquire(want, signal) {
     signal.throwIfAborted();
+    if (want.rank !== undefined) { // the cluster orders such calls by their numbers, whichever arrives first
+      const start = now();
+      return new Acquisition(this.environment, want, new WaitPlan(start, start + want.waitMs, true)).run(signal);
+    }
     const key = `${want.locks[0].namespace}/${want.locks[0].lock}`;
     const end = now() + want.waitMs;
     const line = this.lines.get(key) || new Line();

@@ -24,6 +24,22 @@ test("a superseded request names its successor, whatever the name of the lock", 
   assert.ok(await isFree(client, name));
 });
 
+test("the greatest rank wins, in any order of one client's requests", async (t) => {
+  const [client, name, greatest] = [newClient(t), newName(), Number.MAX_SAFE_INTEGER];
+  const holder = await hold(client, name);
+  const newest = client.request(name, { rank: greatest }, () => "deployed");
+  const older = [3, 1, 2].map((rank) => assert.rejects(client.request(name, { rank }, assert.fail), SupersededError));
+  await Promise.all(older);
+  await holder.release();
+  assert.equal(await newest, "deployed");
+  const error = await client.request(name, { rank: 4 }, assert.fail).catch((error) => error);
+  assert.deepEqual([error.supersededBy.rank, (await client.state(name)).rank], [greatest, greatest]);
+  assert.match(error.message, /superseded by rank 9007199254740991 of/);
+  for (const options of [{ rank: 0 }, { rank: NaN }, { rank: "7" }, { rank: 1, supersede: false }]) {
+    await assert.rejects(client.request(name, options, assert.fail), TypeError);
+  }
+});
+
 test("a cancelled superseding request is withdrawn", async (t) => {
   const urls = [];
   const warnings = [];

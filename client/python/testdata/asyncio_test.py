@@ -218,6 +218,14 @@ class Cancelling(Case):
             await self.assert_raises(asyncio.TimeoutError, asyncio.wait_for(waiter, 0.001))
         await self.use()
 
+    async def test_greatest_rank_wins(self) -> None:
+        async with self.other.lock(self.name):
+            newer = start(self.use(rank=2))
+            await self.wait_for_queue(1)
+            await self.assert_raises(lockd.Superseded, start(self.use(rank=1)))
+        await newer
+        await self.assert_raises(lockd.Superseded, start(self.client.acquire(self.name, rank=1)))
+
     async def test_superseding_call_that_was_not_sent(self):
         async with self.other.lock(self.name):
             oldest = start(self.use(supersede=True))
