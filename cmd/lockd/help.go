@@ -18,7 +18,9 @@ var commandGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Lock Commands:", []string{"run", "acquire", "keepalive", "release", "locks", "leases", "status", "watch", "take"}},
+	{"Lock Commands:", []string{
+		"run", "acquire", "keepalive", "release", "locks", "leases", "status", "watch", "take", "clear-rank",
+	}},
 	{"Cluster Commands:", []string{"cluster", "access", "bench"}},
 	{"Server Commands:", []string{"serve", "health", "restore"}},
 }

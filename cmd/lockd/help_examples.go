@@ -19,8 +19,8 @@ lockd run --limit 3 downloads -- ./download
 # Take any free GPU, or any free phone.
 lockd run --limit 4 gpus -- sh -c 'CUDA_VISIBLE_DEVICES=${LOCKD_SLOT:?} ./train'
 lockd run --any lab/pixel-7 lab/pixel-8 -- sh -c './test --device "$LOCKD_RESOURCE"'
-# Of the deploys that wait, run only the newest.
-lockd run --latest -E 0 production -- ./deploy
+# Deploy only the newest commit.
+lockd run --rank "$GITHUB_RUN_NUMBER" production -- ./deploy
 # Hold two locks.
 lockd run accounts/alice accounts/bob -- ./transfer`,
 	"lockd acquire": `
@@ -69,6 +69,8 @@ lockd watch --past --output json jobs/deploy-`,
 lockd take jobs/import --reason "the import hangs"
 # Only if the holder has certainly stopped.
 lockd take jobs/import --reason "host 7 is powered off" --now`,
+	"lockd clear-rank": `
+lockd clear-rank production --reason "the workflow was renamed, and counts from 1"`,
 
 	"lockd bench": `
 lockd bench

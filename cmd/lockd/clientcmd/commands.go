@@ -38,6 +38,8 @@ func Commands() []*cobra.Command {
 		cli.NewCommand("status [flags] [NAME]", "show the longest waits and deadlocks, or one lock and its queue",
 			cobra.MaximumNArgs(1), statusCommand),
 		take,
+		cli.NewCommand("clear-rank NAME --reason TEXT", "make a lock forget its greatest --rank",
+			cobra.ExactArgs(1), clearRankCommand),
 		leasesCommand(),
 		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
 			cobra.ExactArgs(1), watchCommand),

@@ -38,6 +38,7 @@ type lockOptions struct {
 	anyOne   bool
 	pool     poolValue
 	latest   bool
+	rank     rankValue
 	ttl      time.Duration
 	owner    string
 	metadata metadataValue
@@ -57,6 +58,8 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 	f.Var(&o.pool, "pool", "take any free one of these comma-separated `resources`; all hosts name the same list")
 	f.BoolVar(&o.latest, "latest", false,
 		"take the place of an earlier --latest that still waits for the lock, which exits with its --held-exit")
+	f.Var(&o.rank, "rank",
+		"like --latest, but the greatest `number` of the last 24 hours wins; a superseded lockd run exits with 0")
 	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL,
 		"lease TTL: the `time` after which the lock is released unless it is renewed")
 	f.StringVar(&o.owner, "owner", "",
@@ -127,6 +130,9 @@ func (o *lockOptions) check(names []string) error {
 		return cli.Usagef("--permits %d is not from 1 to --limit, which is %d", o.permits, o.limit)
 	}
 	o.noWait = o.noWait || o.maxWait.isSet && o.maxWait.Duration == 0
+	if err := o.checkRank(names); err != nil {
+		return err
+	}
 	switch {
 	case o.latest && o.anyOne:
 		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
@@ -230,6 +236,9 @@ func (o *lockOptions) want(name string) client.Want {
 		want.Permits, want.Limit, want.Slots = o.permits, o.limit, true
 	}
 	want.Supersede = o.latest
+	if o.rank != 0 {
+		want.Rank = new(uint64(o.rank))
+	}
 	return want
 }
 

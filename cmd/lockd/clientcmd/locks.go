@@ -119,6 +119,9 @@ func writeLocks(out io.Writer, locks []api.LockState) {
 	var rows [][]string
 	for _, l := range locks {
 		row := []string{l.Namespace + "/" + l.Lock, lockSummary(&l), "", "", formatNumber(uint64(l.QueueLength))}
+		if l.Rank != 0 {
+			row[1] += ", rank " + strconv.FormatUint(l.Rank, 10)
+		}
 		if len(l.Holders) > 0 {
 			row[2], row[3] = l.Holders[0].Owner, elapsedSince(l.Holders[0].AcquiredAt)
 		}
@@ -169,6 +172,9 @@ func elapsedSince(t api.Time) string {
 
 func writeLock(out io.Writer, l *api.LockState) {
 	fmt.Fprintf(out, "%s: %s, last token %d\n", cli.SanitizeText(l.Namespace+"/"+l.Lock), lockSummary(l), l.LastToken)
+	if l.Rank != 0 {
+		fmt.Fprintf(out, "rank: %d\n", l.Rank)
+	}
 	if len(l.Pool) > 0 {
 		fmt.Fprintf(out, "pool: %s\n", cli.SanitizeText(strings.Join(l.Pool, ",")))
 	}
@@ -196,7 +202,9 @@ func writeLock(out io.Writer, l *api.LockState) {
 	rows = nil
 	for _, w := range l.Queue {
 		mode := string(w.Mode)
-		if w.Supersede {
+		if w.Rank != 0 {
+			mode += ",rank=" + strconv.FormatUint(w.Rank, 10)
+		} else if w.Supersede {
 			mode += ",latest"
 		}
 		if w.Any {

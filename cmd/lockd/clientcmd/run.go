@@ -167,6 +167,9 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		status, err = exitRunFailed, nil
 	case errors.Is(err, client.ErrLost):
 		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
+	case o.rank != 0 && errors.Is(err, client.ErrSuperseded):
+		report(fmt.Sprintf("rank %d does not run: %v", o.rank, err))
+		return nil
 	case err != nil:
 		if o.heldExit == 0 && errors.Is(err, errNotBorrowable) && !errors.Is(err, supervisor.ErrBorrowed) {
 			report(err.Error()) // unlike a lock that is busy, this would skip the command every time

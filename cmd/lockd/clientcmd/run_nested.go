@@ -216,6 +216,8 @@ func (o *runOptions) checkBorrowable(l *inheritedLock) error {
 			l.holder.Permits, l.limit, o.permits, o.permitLimit())
 	case o.hold > 0:
 		return errors.New("only the outer run can have --hold")
+	case o.rank != 0: // a borrowed lock would not compare it
+		return errors.New("only the outer run can have --rank")
 	}
 	return nil
 }

@@ -1,0 +1,87 @@
+package clientcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/spf13/pflag"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+)
+
+// rankValue is the value of --rank, or 0 without the flag. An empty value is an error: it comes from a variable that
+// is not set, and without its rank an old job would replace a newer one.
+type rankValue uint64
+
+func (v *rankValue) Set(text string) error {
+	rank, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || rank < 1 || rank > api.MaxRank {
+		return fmt.Errorf("must be a whole number from 1 to %d, such as the number of a CI run", uint64(api.MaxRank))
+	}
+	*v = rankValue(rank)
+	return nil
+}
+
+func (v *rankValue) String() string { return strconv.FormatUint(uint64(*v), 10) }
+
+func (*rankValue) Type() string { return "number" }
+
+// checkRank checks the flags beside --rank, which implies --latest.
+func (o *lockOptions) checkRank(names []string) error {
+	switch {
+	case o.rank == 0:
+		return nil
+	case o.noWait:
+		return cli.Usagef("--rank takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
+	case len(names) > 1:
+		return cli.Usagef("--rank goes with one lock")
+	case o.heldExit == 0:
+		return cli.Usagef("--rank excludes --held-exit 0, with which the newest job could succeed without its lock; " +
+			"a superseded lockd run exits with 0 anyway")
+	}
+	o.latest = true
+	return nil
+}
+
+// clearRankCall is a call of lockd clear-rank.
+type clearRankCall struct {
+	call
+	reason string
+}
+
+// clearRankCommand is lockd clear-rank: it makes a lock accept smaller ranks again.
+func clearRankCommand(f *pflag.FlagSet) cli.RunFunc {
+	c := new(clearRankCall)
+	f.StringVar(&c.reason, "reason", "", "`text` for the audit log (required)")
+	c.bindFlags(f)
+	return c.runnable(c.clearRank)
+}
+
+func (c *clearRankCall) clearRank(ctx context.Context) error {
+	if c.reason == "" {
+		return cli.Usagef("--reason: say why")
+	}
+	name, err := client.ParseName(c.Args[0])
+	if err != nil {
+		return cli.UsageError{Err: err}
+	}
+	request := client.Request{
+		Method: http.MethodPost, Lock: name, Path: "/clear-rank", IdempotencyKey: rand.Text(),
+		Body: &api.ClearRankRequest{Reason: c.reason},
+	}
+	var response api.ClearedRank
+	if _, err := c.ask(ctx, request, &response); err != nil {
+		return err
+	}
+	if !response.Cleared { // its name may be misspelled
+		return errors.New("the lock has no rank; \"lockd locks\" lists those that have one")
+	}
+	return c.print(response, func(out io.Writer) { fmt.Fprintln(out, "the rank is cleared") })
+}
