@@ -65,7 +65,7 @@ func newLockHistory(b *indexedHistory, namespace, lock string) (*lockHistory, er
 			return nil, err
 		}
 	}
-	if err := cmp.Or(f.checkBatchedAcquires(), f.checkVerifiedSlots(), f.checkSuperseded()); err != nil {
+	if err := cmp.Or(f.checkBatchedAcquires(), f.checkVerifiedSlots(), f.checkRanks(), f.checkSuperseded()); err != nil {
 		return nil, err
 	}
 	f.buildSearch()

@@ -19,7 +19,7 @@ type OperationKind string
 // Client, CalledAt, ReturnedAt and Outcome.
 const (
 	// KindAcquire: Namespace, Lock, Lease, Owner, Requested, MayWait, IsOneShot, TTL,
-	// IdempotencyKey, WantsSlots, Pool, Supersedes; Token and Slots if granted; Holders if refused; Successor if
+	// IdempotencyKey, WantsSlots, Pool, Supersedes, Rank; Token and Slots if granted; Holders if refused; Successor if
 	// superseded. A multi-lock is recorded as one acquire with MayWait for each of its locks.
 	KindAcquire OperationKind = "acquire"
 	// KindWithdraw withdraws the acquire with the same Client and IdempotencyKey, and has its other fields too. The
@@ -31,6 +31,8 @@ const (
 	// KindForceRelease: Namespace, Lock, IdempotencyKey, Token of the request (0: all);
 	// EndedHolds if done.
 	KindForceRelease OperationKind = "force-release"
+	// KindClearRank makes a lock forget its rank: Namespace, Lock.
+	KindClearRank OperationKind = "clear-rank"
 	// KindRead reads one lock: Namespace, Lock, IsStale; Holders and LastToken if done.
 	KindRead OperationKind = "read"
 	// KindVerify: Namespace, Lock, Token; IsValid and Slots if done.
@@ -117,6 +119,8 @@ type Operation struct {
 	// Supersedes marks an acquire that cancels the waiting ones with the same mark. All sends with its Owner must be
 	// one request, so a client may retry it only with an IdempotencyKey.
 	Supersedes bool `json:"supersedes,omitempty"`
+	// Rank orders an acquire with Supersedes; 0 for none.
+	Rank int64 `json:"rank,omitempty"`
 	// IsAlternative marks one lock of an acquire for any lock. If the response names another, its outcome is unknown,
 	// since an earlier send may have been granted this one and taken back.
 	IsAlternative bool `json:"alternative,omitempty"`
@@ -168,6 +172,7 @@ type Slots struct {
 type Successor struct {
 	Lease string `json:"lease"`
 	Owner string `json:"owner"`
+	Rank  int64  `json:"rank,omitempty"`
 }
 
 // Holder is a holder of a lock in an answer.

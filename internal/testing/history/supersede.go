@@ -16,6 +16,9 @@ func (f *lockHistory) checkSuperseded() error {
 		if op.Kind != KindAcquire || op.Outcome != OutcomeSuperseded {
 			continue
 		}
+		if op.wasOutranked() {
+			continue // its successor may have ended long ago, and its key need not remember it: see checkRanks
+		}
 		f.covered["superseded acquires"]++
 		if err := f.checkSuccessor(op, sends[op.Answer.Successor.Owner]); err != nil {
 			return err

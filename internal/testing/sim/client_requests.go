@@ -108,6 +108,9 @@ func newCommand(r *users.Request) *leasepb.Command {
 			release.Namespace = op.Namespace
 		}
 		return &leasepb.Command{Key: idempotencyKeyOf(r), Op: &leasepb.Command_Release{Release: release}}
+	case history.KindClearRank:
+		lock := &leasepb.LockRef{Namespace: op.Namespace, Lock: op.Lock}
+		return &leasepb.Command{Op: &leasepb.Command_ClearRank{ClearRank: &leasepb.ClearRank{Lock: lock}}}
 	case history.KindForceRelease:
 		return &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
 			Lock: &leasepb.LockRef{Namespace: op.Namespace, Lock: op.Lock}, Reason: "test",
@@ -119,7 +122,7 @@ func newCommand(r *users.Request) *leasepb.Command {
 
 func newAcquireCommand(r *users.Request) *leasepb.Command {
 	a, id := &leasepb.Acquire{WaitMs: r.Wait.Milliseconds(), Supersede: r.Supersedes}, leaseIDOf(r.Lease.ID)
-	a.Any = r.WantsAny()
+	a.Any, a.Rank = r.WantsAny(), uint64(r.Rank)
 	if r.Lease.ID == "" {
 		a.OneShot = &leasepb.NewLease{Owner: r.Owner, TtlMs: r.Lease.TTL.Milliseconds()}
 	} else {
@@ -159,7 +162,7 @@ func (c *simulatedClient) sendAcquire(at int, r *users.Request) requestOutcome {
 	tracked.firstSentAt, tracked.isForSingleLock = cmp.Or(tracked.firstSentAt, c.sim.now), len(r.Operations) == 1
 	tracked.answeredNotDone, tracked.mayHaveEarlierAttempt = false, r.IsRepeated
 	tracked.mayBeTransaction, tracked.ownerIsShared = isTransaction, r.HasTwin || tracked.hasRenamedEntry
-	tracked.supersedes = r.Supersedes
+	tracked.supersedes, tracked.rank = r.Supersedes, uint64(r.Rank)
 	tracked.alternatives = alternativesOf(cmd.GetAcquire())
 	return c.sendCommand(at, cmd, r.Wait, r.LeavesAfter, r.Owner)
 }

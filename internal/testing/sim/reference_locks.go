@@ -56,6 +56,8 @@ type lockHistory struct {
 	slots          map[int]*slotRecord
 	lostHolds      []lostHold
 	lostGrants     []grantKey
+	rank           uint64        // the greatest one since the last clearing
+	rankedAt       time.Duration // when a new request last came with it
 }
 
 func (w *referenceModel) lockHistory(name lockName) *lockHistory {

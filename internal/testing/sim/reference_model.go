@@ -361,6 +361,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 		w.checkEvent(r, &o.Events[i])
 	}
 	w.checkPlacesTaken(o.Events)
+	w.followRanks(r, cmd, &o)
 	w.checkAlternatives(r.fullState, o.Events)
 	w.noteOpenedSlots(r.fullState)
 	if f := cmd.GetForceRelease(); f != nil && o.Result.More && slices.ContainsFunc(o.Events, func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_FORCED }) {
@@ -502,7 +503,7 @@ func (w *referenceModel) expectWithinSecond(effect string, k grantKey, done func
 }
 
 // checkGroupsEmpty returns an error if a data group still stores more than idempotency
-// keys and the records of lanes.
+// keys, the records of lanes, and ranks.
 func (w *referenceModel) checkGroupsEmpty() error {
 	for id := range w.groupRecords {
 		if id == routing.SystemGroup || w.topology.Group(id) == nil { // checkRemovedGroup has checked a removed one
@@ -510,7 +511,7 @@ func (w *referenceModel) checkGroupsEmpty() error {
 		}
 		st := w.groupRecords[id].fullState.Stats()
 		st.IdempotencyKeys, st.KeyBytes, st.Bytes, st.Lanes, st.LaneBytes = 0, 0, 0, 0, 0
-		if st != (lease.Stats{}) {
+		if st != w.statsOfRanks(w.groupRecords[id].fullState) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
 		}
 	}

@@ -31,6 +31,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	r.fullState = lease.New()
 	maps.DeleteFunc(w.runningTimers, func(_ lease.TimerID, tm runningTimer) bool { return tm.group == r })
 	w.forgetDecisions(id)
+	w.loseRanks(lost)
 	for name, l := range w.lockHistories {
 		if lost.OwnsHash(lease.HashNamespace(name.namespace)) {
 			w.forgetLock(l)

@@ -16,6 +16,7 @@ const reasonSuperseded = "superseded"
 // supersedingRequest is the part of a trackedAcquire that follows supersede.
 type supersedingRequest struct {
 	supersedes bool
+	rank       uint64 // 0 for none
 	// arrival numbers the requests in the order in which they were first queued or granted. It is 0 before that.
 	arrival int
 	// successor is the owner of the request that has superseded this one, "" if none has.
@@ -43,6 +44,7 @@ func (w *referenceModel) takePlace(name lockName, l *lockHistory, a *trackedAcqu
 	if a.successor != "" {
 		s.reportViolation("R33: %s was superseded by %s, and has the event %s", e.Owner, a.successor, e.Type)
 	}
+	w.noteRank(name, l, a, e)
 	if a.arrival == 0 {
 		w.supersedingCount++
 		a.arrival = w.supersedingCount
@@ -87,6 +89,8 @@ func (w *referenceModel) checkPlacesTaken(events []lease.Event) {
 func (s *Sim) checkSupersededAnswer(owner, successor string) {
 	a, next := s.trackedAcquire(owner), s.trackedAcquire(successor)
 	switch {
+	case a.isOutranked(next):
+		s.eventCounts["outranked requests"]++
 	case !a.supersedes || a.arrival == 0 || next.arrival <= a.arrival:
 		s.reportViolation("R33: %s is superseded by %s, which is no newer superseding request", owner, successor)
 	case a.successor == "":

@@ -67,6 +67,7 @@ var exercised = []string{
 	"batched operations without room", "parts of batches that a move has divided again", "batched grants in histories",
 	"grants with slots", "grants with resources", "slots granted beside a lock-delay",
 	"superseded waits", "successors ahead of other waiters", "superseding requests queued again",
+	"outranked requests",
 }
 
 // TestSeeds simulates many seeds. No run may break a promise, and all runs together must

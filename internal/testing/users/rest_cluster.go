@@ -166,6 +166,8 @@ func restRequest(r *Request) client.Request {
 		return post(releaseBody(r, lock+"/release"))
 	case history.KindForceRelease:
 		return post(lock+"/force-release", api.ForceReleaseRequest{Reason: "test", Token: uint64(op.Token)})
+	case history.KindClearRank:
+		return post(lock+"/clear-rank", api.ClearRankRequest{Reason: "test"})
 	case history.KindVerify:
 		return post(lock+"/verify", map[string]int64{"token": op.Token})
 	case history.KindCreate:
@@ -204,6 +206,7 @@ func acquireBody(r *Request, single string) (path string, body any) {
 	if len(locks) == 1 {
 		return single, api.AcquireRequest{
 			AcquireOptions: options, RequestedMode: locks[0].RequestedMode, Supersede: r.Supersedes,
+			Rank: uint64(r.Rank),
 		}
 	}
 	return "/v1/multilock/acquire", api.MultilockRequest{AcquireOptions: options, Locks: locks, Any: r.WantsAny()}
@@ -305,7 +308,9 @@ func (r *Request) noteProblem(a *RESTAnswer) {
 	}
 	if len(r.Operations) == 1 {
 		r.Operations[0].Answer.Holders = holdersInHistory(a.Holders)
-		r.Operations[0].Answer.Successor = history.Successor{Lease: a.SupersededBy.LeaseID, Owner: a.SupersededBy.Owner}
+		r.Operations[0].Answer.Successor = history.Successor{
+			Lease: a.SupersededBy.LeaseID, Owner: a.SupersededBy.Owner, Rank: int64(a.SupersededBy.Rank),
+		}
 	}
 }
 

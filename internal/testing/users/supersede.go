@@ -9,11 +9,32 @@ import (
 // DeployCommits lets several threads request one lock at about the same time, most of them with supersede (R33).
 func (u *User) DeployCommits(namespace string) {
 	lock := u.DrawLock(namespace)
+	u.inBurst(func(t *User) { t.deploy(lock, 0) })
+}
+
+// DeployRuns is DeployCommits with ranks, which are out of order and often equal. Some requests have none, and
+// sometimes an operator clears the rank (R41).
+func (u *User) DeployRuns(namespace string) {
+	lock, firstRun := u.DrawLock(namespace), u.lastRun.Add(2)
+	u.inBurst(func(t *User) {
+		switch n := t.IntN(100); {
+		case n < 5:
+			t.sendOne(history.Operation{Kind: history.KindClearRank, Namespace: namespace, Lock: lock.Lock}, Lease{})
+		case n < 15:
+			t.deploy(lock, 0)
+		default:
+			t.deploy(lock, firstRun+t.Int64N(5))
+		}
+	})
+}
+
+// inBurst runs work in several threads at about the same time.
+func (u *User) inBurst(work func(*User)) {
 	var waits []func()
 	for range 3 + u.IntN(3) {
 		waits = append(waits, u.fork(func(t *User) {
 			t.pause()
-			t.deploy(lock)
+			work(t)
 		}))
 	}
 	for _, wait := range waits {
@@ -22,7 +43,7 @@ func (u *User) DeployCommits(namespace string) {
 }
 
 // deploy requests a lock with a lease of any namespace, or with a one-shot lease.
-func (u *User) deploy(lock history.Operation) {
+func (u *User) deploy(lock history.Operation, rank int64) {
 	l := Lease{Home: lock.Namespace, TTL: u.Between(time.Second, MaxTTL)}
 	if u.Chance(0.4) {
 		if l.Home = u.randomNamespace(); !u.Create(&l) {
@@ -33,10 +54,10 @@ func (u *User) deploy(lock history.Operation) {
 		defer stop()
 	}
 	o := u.drawOptions()
-	if o.Wait == 0 {
+	if o.Wait == 0 && (rank == 0 || u.Chance(0.7)) { // a refused try must not raise the rank
 		o.Wait = u.Between(50*time.Millisecond, 500*time.Millisecond)
 	}
-	o.Supersedes = u.Chance(0.8)
+	o.Supersedes, o.Rank = rank != 0 || u.Chance(0.8), rank
 	if o.Supersedes && u.Chance(0.7) {
 		o.IdempotencyKey = o.Owner
 	}

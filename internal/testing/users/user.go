@@ -82,6 +82,8 @@ type AcquireOptions struct {
 	HasTwin bool
 	// Supersedes cancels the waiting requests that have it too. It is for a single lock, and a lease of its own.
 	Supersedes bool
+	// Rank orders a request with Supersedes; 0 for none.
+	Rank int64
 }
 
 // User is one program that uses locks.
@@ -109,7 +111,9 @@ const (
 func (u *User) Step() {
 	namespace := u.randomNamespace()
 	switch n := u.IntN(100); {
-	case n < 6:
+	case n < 3:
+		u.DeployRuns(namespace)
+	case n < 7:
 		u.DeployCommits(namespace)
 	case n < 11:
 		u.UseAnyLock(namespace)
@@ -348,6 +352,7 @@ func (u *User) Acquire(l *Lease, locks []history.Operation, o AcquireOptions) []
 		op := &locks[i]
 		op.Kind, op.Lease, op.IsOneShot = history.KindAcquire, l.ID, isOneShot
 		op.Owner, op.IdempotencyKey, op.Supersedes = o.Owner, o.IdempotencyKey, o.Supersedes
+		op.Rank = o.Rank
 		op.MayWait = o.Wait > 0 || len(locks) > 1 || u.hasLeft && !isOneShot
 		if isOneShot {
 			op.TTL = l.TTL

@@ -52,6 +52,7 @@ func (c *grantingCluster) Send(r *Request) {
 		"pool":                                 op.Pool != nil,
 		"supersede":                            op.Supersedes,
 		"retried supersede":                    op.Supersedes && r.IsRepeated,
+		"rank":                                 op.Rank != 0,
 		"forced end of a lease":                r.IsForced,
 		"wait":                                 r.Wait > 0,
 		"an attempt for " + TryLock:            op.Kind == history.KindAcquire && op.Lock == TryLock && r.Wait == 0,
@@ -92,7 +93,7 @@ func TestUsersSendEveryKindOfRequest(t *testing.T) {
 		for _, name := range []string{
 			"acquire", "release", "force-release", "read", "verify", "list", "create", "keepalive", "revoke", "stale read", "lock-delay",
 			"withdraw", "slots", "permits without slots", "pool", "supersede", "retried supersede",
-			"forced end of a lease",
+			"forced end of a lease", "rank", "clear-rank",
 			"several locks", "a lease for the locks alone", "a lock outside the lease's namespace", "mode exclusive", "mode shared", "mode permit",
 			"wait", "an attempt for " + TryLock, "early end of the connection", "twin", "repeated with an idempotency key", "repeated without one",
 		} {

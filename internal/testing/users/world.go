@@ -16,7 +16,8 @@ type World struct {
 	History    *history.OperationLog // nil: the requests are not recorded
 
 	acquireCount atomic.Int64
-	fencedStores sync.Map // from history.HoldRef to *history.FencedStore
+	lastRun      atomic.Int64 // from which ranks are drawn
+	fencedStores sync.Map     // from history.HoldRef to *history.FencedStore
 }
 
 // FencedStore returns the store that a lock protects.
