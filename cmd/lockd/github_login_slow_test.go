@@ -88,6 +88,12 @@ func TestGitHubLogin(t *testing.T) {
 			`lockd run --ttl 1h $a -- sh -c 'echo >started; sleep 4; echo one' &
 			read x <started; lockd run $a -- echo two; wait $!; echo $?`, "one two 0", ""},
 		"a failure that passes": {onceThen(status(503), working), whoami, "github:job", ""},
+		"a later failure": {onceThen(brief, status(500)), `lockd run --ttl 6s --grace 0s $a -- sleep 9; echo $?
+			LOCKD_TOKEN_FILE=$admin lockd run -n $a -- echo free`, "0 free", "the last one stays in use"},
+		"a later hang": {onceThen(brief, hanging), `lockd run --ttl 6s --grace 0s $a -- sleep 9; echo $?
+			LOCKD_TOKEN_FILE=$admin lockd run -n $a -- echo free`, "0 free", ""},
+		"a hang between steps": {onceThen(working, hanging), lease + `lockd keepalive >&2 && lockd release; echo $?`,
+			"0", ""},
 		"no permission": {working, `ACTIONS_ID_TOKEN_REQUEST_URL= lockd run $a -- echo ran; echo $?`,
 			"125", `needs "id-token: write"`},
 		"a refusal": {status(403), `lockd acquire $a; echo $?`, "1", "status 403; check that the job"},

@@ -180,8 +180,9 @@ func TestRecipesStop(t *testing.T) {
 
 func findInBlocks(t *testing.T, page, heading, pattern string) string {
 	t.Helper()
-	for _, block := range manual.Blocks(t, page, heading) {
-		if m := regexp.MustCompile(pattern).FindStringSubmatch(block.Text()); m != nil {
+	blocks := manual.Blocks(t, page, heading)
+	for _, text := range blockTexts(t, len(blocks), blocks) { // other tests run the rest
+		if m := regexp.MustCompile(pattern).FindStringSubmatch(text); m != nil {
 			return m[1]
 		}
 	}

@@ -28,13 +28,14 @@ func TestLoginBackupAndRestoreInTheImage(t *testing.T) {
 		run(t, "docker", "rm", "--force", name)
 		run(t, "docker", "volume", "rm", name)
 	})
-	start := func(dataDir string) {
+	start := func(dataDir, token string) {
 		// The host's network, because the issuer listens on loopback.
 		run(t, "docker", "run", "--detach", "--name", name, "--network", "host", "--volume", name+":/data",
 			"--env", "LOCKD_DATA_DIR="+dataDir, "--env", "LOCKD_SECURE=true", "--env", "LOCKD_ADDR="+listen,
 			"--env", "LOCKD_LISTEN="+listen, "--env", "LOCKD_PEER_LISTEN="+proc.FreeAddress(t), name)
 		proc.Eventually(t, patience, "the node serves requests", func() bool {
-			return exec.Command("docker", "exec", name, "lockd", "locks").Run() == nil
+			return exec.Command("docker", "exec", "--env", "LOCKD_TOKEN="+token, name, "lockd", "locks", "deploy").
+				Run() == nil
 		})
 	}
 	lockd := func(token, args string) string {
@@ -43,10 +44,11 @@ func TestLoginBackupAndRestoreInTheImage(t *testing.T) {
 		return run(t, "docker", append(command, strings.Fields(args)...)...)
 	}
 
-	start("/data/old")
+	start("/data/old", "")
 	lockd("", "access issuer add ci --audience lockd --url "+issuer.URL)
 	lockd("", "access allow ci:job lock:deploy")
-	lockd(issuer.JWT("job", time.Hour), "acquire --ttl 1h --owner survivor deploy/shop")
+	jwt := issuer.JWT("job", time.Hour)
+	lockd(jwt, "acquire --ttl 1h --owner survivor deploy/shop")
 	lockd("", "cluster backup /tmp/lockd.zip")
 
 	// An archive from standard input needs a temporary file.
@@ -54,8 +56,8 @@ func TestLoginBackupAndRestoreInTheImage(t *testing.T) {
 docker exec --interactive "$1" lockd restore --from - --data-dir /data/new <"$2"`
 	run(t, "sh", "-ec", pipe, "sh", name, filepath.Join(t.TempDir(), "lockd.zip"))
 	run(t, "docker", "rm", "--force", name)
-	start("/data/new")
-	if status := lockd(issuer.JWT("job", time.Hour), "status deploy/shop"); !strings.Contains(status, "survivor") {
+	start("/data/new", jwt)
+	if status := lockd(jwt, "status deploy/shop"); !strings.Contains(status, "survivor") {
 		t.Errorf("the restored node has lost the lock: %s", status)
 	}
 }
