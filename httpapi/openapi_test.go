@@ -198,11 +198,13 @@ var (
 )
 
 var examples = map[string]example{
-	"POST " + lockPathPattern + "/acquire":       {acquirePath, `{}`, changes},
-	"POST " + lockPathPattern + "/release":       {"/v1/namespaces/jobs/locks/nightly/release", `{"lease":"` + fakeLeaseSecret + `"}`, changes},
-	"POST " + lockPathPattern + "/verify":        {"/v1/namespaces/jobs/locks/nightly/verify", `{"token":42}`, reads},
-	"GET " + lockPathPattern + "/verify":         {"/v1/namespaces/jobs/locks/nightly/verify?token=42", "", reads},
-	"POST " + lockPathPattern + "/clear-rank":    {"/v1/namespaces/jobs/locks/nightly/clear-rank", `{"reason":"reset"}`, []int{422, 429, 500, 503, 504}},
+	"POST " + lockPathPattern + "/acquire": {acquirePath, `{}`, changes},
+	"POST " + lockPathPattern + "/release": {"/v1/namespaces/jobs/locks/nightly/release", `{"lease":"` + fakeLeaseSecret + `"}`, changes},
+	"POST " + lockPathPattern + "/verify":  {"/v1/namespaces/jobs/locks/nightly/verify", `{"token":42}`, reads},
+	"GET " + lockPathPattern + "/verify":   {"/v1/namespaces/jobs/locks/nightly/verify?token=42", "", reads},
+	"POST " + lockPathPattern + "/clear-rank": {
+		"/v1/namespaces/jobs/locks/nightly/clear-rank", `{"reason":"reset"}`, []int{422, 429, 500, 503, 504},
+	},
 	"POST " + lockPathPattern + "/force-release": {"/v1/namespaces/jobs/locks/nightly/force-release", `{"reason":"stuck"}`, []int{409, 422, 429, 500, 503, 504}},
 	"GET " + lockPathPattern:                     {"/v1/namespaces/jobs/locks/nightly", "", reads},
 	"GET /v1/namespaces/{namespace}/locks":       {"/v1/namespaces/jobs/locks", "", reads},

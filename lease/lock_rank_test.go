@@ -165,7 +165,8 @@ func TestR41AgreesWithANaiveModel(t *testing.T) {
 					gotWaiter += name
 				}
 				_, hasTimer := rankTimer(s.state)
-				if gotHolder != holder || gotWaiter != waiter || v.Rank != slices.Max(accepted) || hasTimer != (v.Rank > 0) {
+				hasRightRank := v.Rank == slices.Max(accepted) && hasTimer == (v.Rank > 0)
+				if gotHolder != holder || gotWaiter != waiter || !hasRightRank {
 					rt.Fatalf("the lock is %v; want holder %q, waiter %q, ranks %v", v, holder, waiter, accepted)
 				}
 			},

@@ -40,12 +40,13 @@ newest = calls.pop(2**53 - 1)
 say({type(call.exception()).__name__ for call in calls.values()})
 holder.release()
 newest.result().release()
-e = start(client.mutex("deploys/ranked", rank=8).acquire).exception()
+e = start(client.mutex("deploys/ranked", rank=8)(lambda: "deployed")).exception()
 say(e.superseded_by["rank"], client.state("deploys/ranked")["rank"], "by rank 9007199254740991" in str(e))
 for rank in 0, 2**53, "7", True:
     say(type(start(client.lock, "a", rank=rank).exception()).__name__)
 `, []string{
-			"{'Superseded'}", "9007199254740991 9007199254740991 True", "ValueError", "ValueError", "TypeError", "TypeError",
+			"{'Superseded'}", "9007199254740991 9007199254740991 True",
+			"ValueError", "ValueError", "TypeError", "TypeError",
 		}},
 		{"several locks are refused", `
 try:

@@ -32,7 +32,7 @@ test("the greatest rank wins, in any order of one client's requests", async (t) 
   await Promise.all(older);
   await holder.release();
   assert.equal(await newest, "deployed");
-  const error = await client.request(name, { rank: 4 }, assert.fail).catch((error) => error);
+  const error = await client.request(name, { rank: 4 }, assert.fail).catch((refusal) => refusal);
   assert.deepEqual([error.supersededBy.rank, (await client.state(name)).rank], [greatest, greatest]);
   assert.match(error.message, /superseded by rank 9007199254740991 of/);
   for (const options of [{ rank: 0 }, { rank: NaN }, { rank: "7" }, { rank: 1, supersede: false }]) {

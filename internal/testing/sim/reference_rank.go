@@ -54,8 +54,9 @@ func (w *referenceModel) followRanks(r *groupRecord, cmd *leasepb.Command, o *le
 // checkRankCheckpoint reports a checkpoint from which the next leader would end a rank too early.
 func (w *referenceModel) checkRankCheckpoint(r *groupRecord, c *leasepb.LockDelayCheckpoint) {
 	name := lockName{c.LockDelay.Lock.Namespace, c.LockDelay.Lock.Lock}
-	id := lease.TimerID{Kind: lease.TimerLockDelay, Namespace: name.namespace, Lock: name.lock, Number: c.LockDelay.Index}
-	timer, isRunning := r.fullState.Timer(id)
+	timer, isRunning := r.fullState.Timer(lease.TimerID{
+		Kind: lease.TimerLockDelay, Namespace: name.namespace, Lock: name.lock, Number: c.LockDelay.Index,
+	})
 	if !isRunning || timer.Duration != rankRetention {
 		return
 	}
