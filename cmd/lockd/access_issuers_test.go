@@ -139,6 +139,30 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	}
 }
 
+// The last step of a job releases its lock, although nobody could give it a JWT.
+func TestReleaseNeedsNoTokenFile(t *testing.T) {
+	dir, issuer := t.TempDir(), testissuer.New(t)
+	node := start(t, io.Discard, "--data-dir", dir, "--secure")
+	defer node.stop()
+	mustRun(t, "access", "issuer", "add", "ci", "--url", issuer.URL, "--audience", "lockd", "--data-dir", dir)
+	mustRun(t, "access", "allow", "ci:job", "lock", "--data-dir", dir)
+	t.Setenv("LOCKD_ADDR", node.url)
+	t.Setenv("LOCKD_CACERT", filepath.Join(dir, datadir.Authorities))
+	t.Setenv("LOCKD_TOKEN", issuer.Sign(nil))
+	status, secret, stderr := lockd(t, "acquire", "deploy/web")
+	if status != cli.ExitOK {
+		t.Fatal(stderr)
+	}
+	t.Setenv("LOCKD_LEASE", secret)
+	missing := "--token-file=" + filepath.Join(dir, "missing")
+	for _, command := range []string{"keepalive", "release"} {
+		if status, _, stderr := lockd(t, command, missing); status != cli.ExitOK || !strings.Contains(stderr, "warning") {
+			t.Errorf("%s: status %d, %s", command, status, stderr)
+		}
+	}
+	mustRun(t, "acquire", "--no-wait", "deploy/web")
+}
+
 func archiveFormat(t *testing.T, path string) int {
 	t.Helper()
 	archive, err := zip.OpenReader(path)
