@@ -135,8 +135,7 @@ type KeepaliveResult struct {
 type ReleaseRequest struct {
 	Lease string `json:"lease"`
 	Token uint64 `json:"token,omitzero"`
-	// LockDelay is how long the lock stays closed to others, such as "10m"; not for a
-	// multi-lock.
+	// LockDelay is how long the lock stays closed to others, such as "10m".
 	LockDelay string `json:"lock_delay,omitzero"`
 }
 

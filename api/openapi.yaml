@@ -2343,6 +2343,7 @@ components:
               namespace: {$ref: "#/components/schemas/NamespaceName"}
               lock: {$ref: "#/components/schemas/LockName"}
               token: {$ref: "#/components/schemas/Token"}
+        lock_delay: {$ref: "#/components/schemas/ReleaseDelay"}
     MultilockRelease:
       type: object
       required: [released, not_held]

@@ -137,6 +137,7 @@ type multilockReleaseRequest struct {
 		lockName
 		Token number `json:"token"`
 	} `json:"locks"`
+	LockDelay releaseDelay `json:"lock_delay"`
 }
 
 // releaseRefs checks the locks to release and converts them. It refuses an empty list,
@@ -163,7 +164,7 @@ func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multi
 	if err != nil {
 		return err
 	}
-	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true}
+	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true, LockDelayMs: roundUpToMillis(req.LockDelay)}
 	if len(refs) > 0 {
 		op.Namespace, x.namespace = refs[0].Namespace, refs[0].Namespace
 	}

@@ -143,3 +143,11 @@ func TestMultilockNamesTheLeaderOfItsFirstNamespace(t *testing.T) {
 		}
 	}
 }
+
+func TestMultilockReleaseTakesALockDelay(t *testing.T) {
+	svc := new(fakeService)
+	start(t, svc).ask("POST", "/v1/multilock/release", `{"lease":"`+fakeLeaseSecret+`","lock_delay":"2s"}`).wantStatus(200)
+	if got := svc.last().GetRelease().LockDelayMs; got != 2000 {
+		t.Errorf("the lock-delay is %d ms", got)
+	}
+}

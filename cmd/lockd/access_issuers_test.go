@@ -155,12 +155,12 @@ func TestReleaseNeedsNoTokenFile(t *testing.T) {
 	}
 	t.Setenv("LOCKD_LEASE", secret)
 	missing := "--token-file=" + filepath.Join(dir, "missing")
-	for _, command := range []string{"keepalive", "release"} {
-		if status, _, stderr := lockd(t, command, missing); status != cli.ExitOK || !strings.Contains(stderr, "warning") {
+	for _, command := range [][]string{{"keepalive", missing}, {"release", missing, "--lock-delay=1ms"}} {
+		if status, _, stderr := lockd(t, command...); status != cli.ExitOK || !strings.Contains(stderr, "warning") {
 			t.Errorf("%s: status %d, %s", command, status, stderr)
 		}
 	}
-	mustRun(t, "acquire", "--no-wait", "deploy/web")
+	mustRun(t, "acquire", "--wait", "10s", "deploy/web")
 }
 
 func archiveFormat(t *testing.T, path string) int {

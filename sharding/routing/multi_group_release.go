@@ -73,7 +73,7 @@ func (j *multiGroupRelease) planRelease(ref *leasepb.ReleaseRef) {
 func (j *multiGroupRelease) newPart(first *leasepb.ReleaseRef) *leasepb.Release {
 	return &leasepb.Release{
 		Lease: j.originalRelease.Lease, Multi: j.originalRelease.Multi, Namespace: first.Namespace,
-		Locks: []*leasepb.ReleaseRef{first}, LockDelayMs: j.originalRelease.LockDelayMs,
+		Locks: []*leasepb.ReleaseRef{first},
 	}
 }
 
@@ -108,6 +108,9 @@ func (j *multiGroupRelease) requestForRelease(now time.Duration, part *leasepb.R
 }
 
 func (j *multiGroupRelease) commandForRelease(now time.Duration, part *leasepb.Release) *command {
+	if !part.Withdraw {
+		part.LockDelayMs = j.originalRelease.LockDelayMs
+	}
 	cmd := &leasepb.Command{AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Op: &leasepb.Command_Release{Release: part}}
 	if !part.Withdraw || j.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(j.cmd.Key)

@@ -16,18 +16,52 @@ import (
 // maxLockDelay is the greatest lock-delay of a release.
 const maxLockDelay = 24 * time.Hour
 
-// releaseWithDelay releases the locks of a lease one by one, because only that route takes a lock-delay, and then ends
-// the lease. After a failure, the remaining locks are still held, and the command can be retried.
+// releaseWithDelay releases all locks of a lease with a lock-delay, and then ends the lease. Like any release, it needs
+// no more than the secret. After a failure, the command can be retried.
 func (c *call) releaseWithDelay(ctx context.Context, secret, path string, delay time.Duration) error {
+	released := api.Revocation{Released: []api.GrantedLock{}}
+	_, err := c.ask(ctx, client.Request{
+		Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text(),
+		Body: api.ReleaseRequest{Lease: secret, LockDelay: delay.String()},
+	}, &released)
+	switch problem, isProblem := errors.AsType[*client.Error](err); {
+	case isProblem && problem.Status == http.StatusBadRequest: // a node of v0.3.0 takes a lock-delay only for a single lock
+		released.Released, err = c.releaseOneByOne(ctx, secret, path, delay)
+	case hasCode(err, api.NotHolder): // the lease has no locks
+		err = nil
+	}
+	if err != nil {
+		return err
+	}
+	var rest api.Revocation
+	_, err = c.ask(ctx, client.Request{Method: http.MethodDelete, Path: path, IdempotencyKey: rand.Text()}, &rest)
+	switch {
+	case err != nil && !hasCode(err, api.LeaseNotFound): // a one-shot lease ends with its last lock
+		return err
+	case rest.Count() > 0:
+		return fmt.Errorf("released %s without the lock-delay: the lease did not list them",
+			countedNoun(uint64(rest.Count()), "lock", "locks"))
+	}
+	return c.print(released, func(io.Writer) {})
+}
+
+func hasCode(err error, code api.ProblemCode) bool {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	return isProblem && problem.Code == code
+}
+
+func (c *call) releaseOneByOne(
+	ctx context.Context, secret, path string, delay time.Duration,
+) ([]api.GrantedLock, error) {
 	// Unlike a release, reading the lease needs a caller. An anonymous one could see only a part of the locks.
 	if err := c.nodes.github.start(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	var lease struct {
 		Locks []api.GrantedLock `json:"locks"`
 	}
 	if err := c.read(ctx, path, &lease); err != nil {
-		return err
+		return nil, err
 	}
 	for _, l := range lease.Locks {
 		release := client.Request{
@@ -35,19 +69,8 @@ func (c *call) releaseWithDelay(ctx context.Context, secret, path string, delay 
 			Body: api.ReleaseRequest{Lease: secret, Token: l.Token, LockDelay: delay.String()},
 		}
 		if _, err := c.ask(ctx, release, nil); err != nil {
-			return fmt.Errorf("release %s/%s: %w", l.Namespace, l.Lock, err)
+			return nil, fmt.Errorf("release %s/%s: %w", l.Namespace, l.Lock, err)
 		}
 	}
-	var rest api.Revocation
-	_, err := c.ask(ctx, client.Request{Method: http.MethodDelete, Path: path, IdempotencyKey: rand.Text()}, &rest)
-	problem, isProblem := errors.AsType[*client.Error](err)
-	hasEnded := isProblem && problem.Code == api.LeaseNotFound // a one-shot lease ends with its last lock
-	switch {
-	case err != nil && !hasEnded:
-		return err
-	case rest.Count() > 0:
-		return fmt.Errorf("released %s without the lock-delay: the lease did not list them",
-			countedNoun(uint64(rest.Count()), "lock", "locks"))
-	}
-	return c.print(api.Revocation{Released: append([]api.GrantedLock{}, lease.Locks...)}, func(io.Writer) {})
+	return append([]api.GrantedLock{}, lease.Locks...), nil
 }
