@@ -215,7 +215,8 @@ func isConfidential(u *url.URL) bool {
 // canAuthorizeAt reports whether the Client may send its access token to a node, or has
 // none.
 func (c *Client) canAuthorizeAt(node string) bool {
-	if c.Credentials.AccessToken == "" && c.Credentials.AccessTokenFile == "" && c.Credentials.AccessTokenSource == nil {
+	credentials := &c.Credentials
+	if credentials.AccessToken == "" && credentials.AccessTokenFile == "" && credentials.AccessTokenSource == nil {
 		return true
 	}
 	u, err := url.Parse(node)
