@@ -72,7 +72,7 @@ func TestGeneratedCommandReference(t *testing.T) {
 		}
 		return ownFlags(cmd)
 	}
-	clientFlags := flagsOf("release") // it has no others
+	clientFlags := slices.DeleteFunc(flagsOf("release"), func(f *pflag.Flag) bool { return f.Name == "lock-delay" })
 	manual.Generated(t, "docs/commands.md", "client flags", flagTable(clientFlags))
 	shared := []flagSection{
 		{"[client flags](#client-flags)", clientFlags},
