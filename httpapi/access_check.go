@@ -58,7 +58,7 @@ func (s *Server) unusedRulesWarnings(p *access.Policy, name string) (warnings []
 	if grantProof(p, name) == access.CertificateProof && !s.guard.AcceptsCertificates() && len(p.GrantsOf(name)) > 0 {
 		warning := "the grants for this name apply only to client certificates, and this node has no --client-ca"
 		if prefix, rest, hasColon := strings.Cut(name, ":"); hasColon && !strings.HasPrefix(rest, "//") {
-			warning += fmt.Sprintf("; for JWTs, add the issuer %q", prefix)
+			warning += fmt.Sprintf("; for JWTs, add the issuer %q, or begin with the name of another", prefix)
 		}
 		warnings = append(warnings, warning)
 	}
@@ -94,10 +94,7 @@ func (s *Server) describeGrant(p *access.Policy, g access.Grant) *api.AccessGran
 		after.Grants = append(after.Grants, g)
 	}
 	warnings := s.unusedRulesWarnings(after, g.Name)
-	if issuer := p.IssuerOf(g.Name); issuer != nil && g.Name == issuer.Name+":*" && len(g.Rules) > 0 {
-		warnings = append(warnings, fmt.Sprintf("everybody who can get a JWT from %s has these rules; if that issuer "+
-			"is public, so is this cluster: name your own callers after %q", issuer.URL, issuer.Name+":"))
-	}
+	warnings = slices.Concat(warnings, widePatternWarnings(p, g), replacedGrantWarnings(p, g))
 	if len(patterns) > 0 {
 		warnings = append(warnings, "these callers also have the rules of "+joinFirst(patterns))
 	}
