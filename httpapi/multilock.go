@@ -4,7 +4,9 @@ import (
 	"errors"
 	"net/http"
 	"strconv"
+	"strings"
 
+	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -57,6 +59,9 @@ func (req *multilockAcquireRequest) checkAlternatives(locks []*leasepb.LockReque
 		switch {
 		case l.Namespace != locks[0].Namespace:
 			return invalidField(prefix+"namespace", `must be the same for all locks with "any"`)
+		case looksLikeList(l):
+			return invalidFieldf(prefix+"lock", `is %q; with "any", give each lock by itself, without a comma or outer spaces`,
+				guard.ShortenForError(l.Lock))
 		case len(l.Pool) > 0:
 			return invalidField(prefix+"pool", `must be absent with "any", which takes only exclusive locks`)
 		case l.Mode != leasepb.Mode_MODE_EXCLUSIVE:
@@ -64,6 +69,13 @@ func (req *multilockAcquireRequest) checkAlternatives(locks []*leasepb.LockReque
 		}
 	}
 	return nil
+}
+
+// looksLikeList reports whether a name is probably a list that was split wrongly or not at all. Such a lock is always
+// free, so it would be granted while the devices that it seems to name are in use.
+func looksLikeList(l *leasepb.LockRequest) bool {
+	return strings.Contains(l.Lock, ",") || l.Lock != strings.TrimSpace(l.Lock) ||
+		strings.Contains(l.Lock, " "+l.Namespace+"/")
 }
 
 func (req *multilockAcquireRequest) lockRequests() ([]*leasepb.LockRequest, error) {

@@ -36,7 +36,7 @@ func TestMultilockForAnyLock(t *testing.T) {
 	svc := new(fakeService)
 	n := start(t, svc)
 	const first = `{"any":true,"locks":[{"namespace":"lab","lock":"a"}`
-	n.ask("POST", multiAcquire, first+`,{"namespace":"lab","lock":"b","mode":"exclusive"}]}`)
+	n.ask("POST", multiAcquire, first+`,{"namespace":"lab","lock":"Pixel 8","mode":"exclusive"}]}`)
 	if a := svc.last().GetAcquire(); !a.GetAny() || len(a.Locks) != 2 || a.OneShot == nil {
 		t.Errorf("the command is %v", a)
 	}
@@ -47,6 +47,9 @@ func TestMultilockForAnyLock(t *testing.T) {
 		`,{"namespace":"lab","lock":"b","mode":"permit","limit":2}]}`: "locks[1].mode",
 		`,{"namespace":"lab","lock":"b","pool":["x"]}]}`:              "locks[1].pool",
 		`,{"namespace":"lab","lock":"a"}]}`:                           "locks[1]",
+		`,{"namespace":"lab","lock":"b "}]}`:                          "locks[1].lock",
+		`,{"namespace":"lab","lock":"b,c"}]}`:                         "locks[1].lock",
+		`,{"namespace":"lab","lock":"b lab/c"}]}`:                     "locks[1].lock",
 	} {
 		n.ask("POST", multiAcquire, first+rest).wantInvalid(field)
 	}

@@ -58,7 +58,11 @@ for terms in {"shared": True}, {"limit": 2}, {"pool": ["x"]}, {"permits": 2}, {"
         client.lock("mistakes", any=True, **terms)
     except ValueError as e:
         print(str(e).split()[0], end=" ")
+try:
+    client.lock("lab/x", any=["lab/y"])
+except TypeError as e:
+    print(str(e).split()[0], end=" ")
 say()
-`, []string{"any any any any any"}},
+`, []string{"any any any any any any"}},
 	})
 }

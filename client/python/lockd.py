@@ -1635,6 +1635,8 @@ class _Want:
         any: bool = False, rank: "int | None" = None,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
+        if not isinstance(any, int):
+            raise TypeError('any is True or False; give the locks as names: lock("lab/a", "lab/b", any=True)')
         self.is_any = bool(any)
         if any:
             self.names = list(dict.fromkeys(self.names))  # lists of devices may overlap

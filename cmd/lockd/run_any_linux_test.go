@@ -17,7 +17,9 @@ func TestRunAny(t *testing.T) {
 		"no namespace":    {`lockd run --any $a default/$a -- sh -c '[ $LOCKD_RESOURCE = $a ] && echo ok'`, "ok", ""},
 		"all are held": {takeX + takeY + `lockd run -n --any $a/x $a/y -- true; echo $?`,
 			"75", `: x (held by "repair"), y (held by "repair")`},
-		"commas": {`lockd run --any $a/x,y` + show, "x,y ns/x,y", "separate the locks of --any with spaces"},
+		"commas":                           {`lockd run --any $a/x,y -- true; echo $?`, "125", "give each lock by itself"},
+		"a quoted list":                    {`lockd run --any "$a/x $a/y" -- true; echo $?`, "125", "give each lock by itself"},
+		"a quoted list without namespaces": {`lockd run --any "$a-x $a-y" -- echo ran`, "ran", "without quotes"},
 		"acquire names it": {takeX + `lockd acquire --any $a/x $a/y 2>&1 >/dev/null | grep -c "acquired $a/y$"`,
 			"1", ""},
 		"the first that becomes free": {takeX + takeY + `lockd run --owner job --any $a/x $a/y` + show + ` & ` + queued +

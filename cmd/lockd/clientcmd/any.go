@@ -55,11 +55,12 @@ func distinctLocks(names []string) []api.LockName {
 
 func fullName(name api.LockName) string { return name.Namespace + "/" + name.Lock }
 
-// warnOfCommasInAny warns of a list that is written as for --pool. It is one lock, which excludes no user of a device.
-func warnOfCommasInAny(line *cli.Call, names []string) {
-	i := slices.IndexFunc(names, func(name string) bool { return strings.Contains(name, ",") })
-	if isAny, _ := line.Flags.GetBool("any"); isAny && i >= 0 { // both commands have the flag
-		cmdline.Warnf(line.Stderr, "%q is one lock; separate the locks of --any with spaces", names[i])
+// warnOfQuotedList warns of a list of devices that the shell has passed as one argument. It is one lock, which excludes
+// no user of a device. The cluster refuses it only if the names have their namespace.
+func warnOfQuotedList(line *cli.Call, names []string) {
+	isAny, _ := line.Flags.GetBool("any") // both commands have the flag
+	if isAny && len(names) == 1 && strings.Contains(names[0], " ") {
+		cmdline.Warnf(line.Stderr, "%q is one lock; write a list for --any without quotes", names[0])
 	}
 }
 

@@ -29,7 +29,7 @@ func warnOfSlips(line *cli.Call, names []string) {
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	warnOfFlagsBetween(line, names)
 	warnOfCommandWords(line, names)
-	warnOfCommasInAny(line, names)
+	warnOfQuotedList(line, names)
 }
 
 func warnOfFlagsBetween(line *cli.Call, names []string) {
