@@ -293,7 +293,7 @@ type Wait struct {
 	Owner        string `json:"owner"`
 	QueuedAt     Time   `json:"queued_at"`
 	WaitedMillis int64  `json:"waited_ms"`
-	Any          bool   `json:"any,omitzero"` // the waits with this LeaseID end as soon as one is granted
+	Any          bool   `json:"any,omitzero"` // it waits for this lock or others that are not listed
 	// Mode is the mode in which the lock is held, or "" if it has no holder. Limit is that of the mode Permit.
 	Mode  Mode `json:"mode,omitzero"`
 	Limit int  `json:"limit,omitzero"`

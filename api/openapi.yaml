@@ -2057,7 +2057,7 @@ components:
         owner: {$ref: "#/components/schemas/Owner"}
         queued_at: {$ref: "#/components/schemas/Time"}
         waited_ms: {type: integer, format: int64, minimum: 0, description: "The time since queued_at, by the clocks of two nodes."}
-        any: {type: boolean, description: Present if the request needs only one of the locks for which its lease waits.}
+        any: {type: boolean, description: "Present if the request waits for any one of several locks. It is listed once, with the first of them by name."}
         mode: {type: string, enum: [exclusive, shared, permit], description: In which the lock is held. Absent if it is not.}
         limit: {type: integer, format: int64, minimum: 1, description: Only with the mode `permit`.}
         behind:
@@ -2309,7 +2309,7 @@ components:
           type: boolean
           description: |
             Grants exactly one of the locks: the first in the list that is free, or the first that becomes free. The
-            locks must be exclusive and in one namespace, and `lease` must be absent.
+            locks must be exclusive and in one namespace, and `lease` must be absent. A name must not look like a list.
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/Duration"}
         owner: {$ref: "#/components/schemas/Owner"}

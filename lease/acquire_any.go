@@ -31,6 +31,11 @@ func (cmd acquire) validateAny() string {
 // wantsAny reports whether the request is granted only one of its locks.
 func (r *queuedRequest) wantsAny() bool { return r.requestedLocks[0].isAlternative }
 
+// firstAlternativeByName returns the same lock for all requests with the same alternatives, however they were shuffled.
+func (r *queuedRequest) firstAlternativeByName() requestedLock {
+	return slices.MinFunc(r.requestedLocks, func(a, b requestedLock) int { return a.lock.compare(b.lock) })
+}
+
 // keepOnlyAlternative reduces the acquire that is being applied to one of its locks.
 func (s *State) keepOnlyAlternative(i int) {
 	s.scratch.requestedLocks[0] = s.scratch.requestedLocks[i]

@@ -9,7 +9,7 @@ import (
 func TestR40WaitsOfAlternatives(t *testing.T) {
 	s := formatScript{newScript(t), Format}
 	s.do("create reader", "acquire jobs/x:shared a oneshot", "acquire jobs/y b oneshot", "acquire jobs/z reader",
-		"acquire jobs/x,jobs/y job oneshot any wait=9s attempt=1/1", "acquire jobs/x:shared reader wait=9s attempt=1/2")
+		"acquire jobs/y,jobs/x job oneshot any wait=9s attempt=1/1", "acquire jobs/x:shared reader wait=9s attempt=1/2")
 	describe := func(o WaitListOptions) (text string) {
 		waits, _ := s.state.Waits(o)
 		for _, v := range waits {
@@ -18,9 +18,12 @@ func TestR40WaitsOfAlternatives(t *testing.T) {
 		}
 		return text
 	}
-	const all = "job:x any=true ahead=false; job:y any=true ahead=false; reader:x any=false ahead=false; "
+	const all = "job:x any=true ahead=false; reader:x any=false ahead=false; "
 	if got := describe(WaitListOptions{Limit: 10}); got != all {
 		t.Errorf("the waits are %q, want %q", got, all)
+	}
+	if got := s.state.Stats().Waiters; got != 2 {
+		t.Errorf("%d waiters, want 2", got)
 	}
 	// The request for any lock holds none, and the reader gets x as soon as b releases y.
 	if got := describe(WaitListOptions{Limit: 10, HoldersOnly: true}); got != "" {

@@ -277,7 +277,7 @@ func (s *State) enqueueRequest(l *lease, r *queuedRequest) {
 	}
 	s.derived.recordBytes += r.sizeBytes()
 	s.queuedRequests.Set(r)
-	s.indexHoldDependencies(r, indexed)
+	s.indexQueuedRequest(r, indexed)
 	if !r.isPrepare() {
 		s.startTimer(r.waitTimer(&r.attempts[0]))
 	}
@@ -354,7 +354,7 @@ func (s *State) dequeueRequest(l *lease, r *queuedRequest, each func(*lockEntry)
 	s.noteRemoteRelease(l, r.requestedLocks[0].lock.namespace)
 	s.derived.recordBytes -= r.sizeBytes()
 	s.queuedRequests.Delete(r)
-	s.indexHoldDependencies(r, unindexed)
+	s.indexQueuedRequest(r, unindexed)
 	for i := range r.attempts {
 		s.stopWaitTimer(r, &r.attempts[i])
 	}

@@ -107,7 +107,7 @@ func (u *moveMerge) mergeRequests() {
 			}
 		}
 		s.queuedRequests.Set(&added)
-		s.indexHoldDependencies(&added, indexed)
+		s.indexQueuedRequest(&added, indexed)
 	}
 }
 

@@ -192,8 +192,8 @@ func (c *moveSplit) moveLock(l *lockRecord) {
 		if r := from.queuedRequest(p.arrivalNumber); r != nil { // the request may have moved with another of its entries
 			from.queuedRequests.Delete(r)
 			to.queuedRequests.Set(r)
-			from.indexHoldDependencies(r, unindexed)
-			to.indexHoldDependencies(r, indexed)
+			from.indexQueuedRequest(r, unindexed)
+			to.indexQueuedRequest(r, indexed)
 			for i := range r.attempts {
 				from.stopWaitTimer(r, &r.attempts[i])
 				c.redirectAttempt(r.lease, r.attempts[i].attemptID)

@@ -292,7 +292,7 @@ type Stats struct {
 	Locks           int   // held, waited for, reserved, closed, or with a rank
 	HeldLocks       int   // locks with a holder
 	LockHolders     int   // leases that hold a lock, summed over the locks
-	Waiters         int   // entries in queues
+	Waiters         int   // entries in queues; a request for any lock counts once
 	LockDelays      int   // that run now
 	IdempotencyKeys int   // remembered or pending, with those of numbered requests
 	Bytes           int64 // memory of the records, for which a group has a greatest size
@@ -322,7 +322,7 @@ func (s *State) Stats() Stats {
 		Locks:           s.locks.Len(),
 		HeldLocks:       s.derived.heldLockCount,
 		LockHolders:     s.derived.lockEntries.Len() - s.derived.waiterCount,
-		Waiters:         s.derived.waiterCount,
+		Waiters:         s.derived.waiterCount - s.derived.furtherAlternatives,
 		LockDelays:      s.derived.lockDelays.Len() - s.derived.rankCount,
 		IdempotencyKeys: s.keyRecords.Len(),
 		Bytes:           s.stateBytes(),

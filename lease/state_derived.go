@@ -29,15 +29,17 @@ type derivedState struct {
 }
 
 type totals struct {
-	heldLockCount    int
-	waiterCount      int
-	remoteLeaseCount int
-	lostLockCount    int   // in the records of all leases
-	recordBytes      int64 // size of most records, in bytes (state_size.go)
-	laneBytes        int64 // what the records of lanes take of their budget
-	laneMemoryBytes  int64 // with the copies of moves
-	rankCount        int
-	rankBytes        int64 // without their timers, which count as lock-delays
+	heldLockCount int
+	waiterCount   int
+	// furtherAlternatives is the number of queue entries beyond the first of each request for any lock.
+	furtherAlternatives int
+	remoteLeaseCount    int
+	lostLockCount       int   // in the records of all leases
+	recordBytes         int64 // size of most records, in bytes (state_size.go)
+	laneBytes           int64 // what the records of lanes take of their budget
+	laneMemoryBytes     int64 // with the copies of moves
+	rankCount           int
+	rankBytes           int64 // without their timers, which count as lock-delays
 }
 
 func newDerivedState() derivedState {
@@ -73,7 +75,7 @@ func (s *State) deriveIndexes() {
 	}
 	s.deriveLockEntries()
 	for r := range s.queuedRequests.Scan {
-		s.indexHoldDependencies(r, indexed)
+		s.indexQueuedRequest(r, indexed)
 	}
 	for r := range s.lanes.Scan {
 		s.indexLane(r, indexed)
@@ -134,8 +136,11 @@ func (s *State) indexLease(l *lease, change int) {
 	}
 }
 
-// indexHoldDependencies records on which locks a queued request depends.
-func (s *State) indexHoldDependencies(r *queuedRequest, change int) {
+// indexQueuedRequest counts the alternatives of a queued request, and records on which locks it depends.
+func (s *State) indexQueuedRequest(r *queuedRequest, change int) {
+	if r.wantsAny() {
+		s.derived.furtherAlternatives += change * (len(r.requestedLocks) - 1)
+	}
 	for i := range r.requestedLocks {
 		if w := &r.requestedLocks[i]; !w.needsGrant {
 			changeIndex(s.derived.holdDependencies, r.dependencyOn(w.lock), change)

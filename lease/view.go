@@ -340,7 +340,8 @@ const maxScannedWaits = 50_000
 type WaitListOptions struct {
 	Limit int
 	// HoldersOnly leaves out the waits for a single lock of leases that hold no lock in any
-	// group. Only the others can be part of a deadlock.
+	// group. Only the others can be part of a deadlock. A request for any lock is then listed
+	// with each of its locks, and otherwise with only one.
 	HoldersOnly bool
 	// HoldsOthers, if set, has the leases whose waits stay because their callers hold locks under other leases.
 	HoldsOthers interface{ Contains(ID) bool }
@@ -366,8 +367,12 @@ func (s *State) Waits(o WaitListOptions) (waits []*leasepb.LockView, more bool) 
 		if r.wantsAny() && s.firstAvailable(r) >= 0 {
 			continue // only the budget of an entry has delayed its grant
 		}
-		for i := range r.requestedLocks {
-			w := &r.requestedLocks[i]
+		listed := r.requestedLocks
+		if r.wantsAny() && !o.HoldersOnly { // otherwise a few jobs with many devices would fill the list
+			listed = []requestedLock{r.firstAlternativeByName()}
+		}
+		for i := range listed {
+			w := &listed[i]
 			if !w.needsGrant || s.canGrantLockTo(r, w) || o.HoldersOnly && s.isOnlyBehindAlternative(w) {
 				continue
 			}
