@@ -113,7 +113,7 @@ func (r *run) reportHelpers() {
 	if more := len(helpers) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
-	r.Report(fmt.Sprintf("terminating processes that still run %v after the command (see --grace): %s",
+	r.Report(fmt.Sprintf("terminating processes that still run %v after the command (see --grace and --close): %s",
 		r.Grace, strings.Join(names, ", ")))
 }
 

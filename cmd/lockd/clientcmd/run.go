@@ -168,7 +168,8 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	case errors.Is(err, client.ErrLost):
 		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
 	case o.rank != 0 && errors.Is(err, client.ErrSuperseded):
-		report(fmt.Sprintf("rank %d does not run: %v", o.rank, err))
+		report(fmt.Sprintf("rank %d does not run: %s", o.rank, strings.TrimPrefix(err.Error(), "lockd: ")))
+		report("if the newer run was cancelled, start it again; if the numbers have restarted, use lockd clear-rank")
 		return nil
 	case err != nil:
 		if o.heldExit == 0 && errors.Is(err, errNotBorrowable) && !errors.Is(err, supervisor.ErrBorrowed) {
