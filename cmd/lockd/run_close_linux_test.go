@@ -19,6 +19,9 @@ func TestRunClose(t *testing.T) {
 			"137 free stopped", ""},
 		"the command exits after a signal": {run + `--close $a -- sh -c 'trap "exit 0" TERM; ` + daemon +
 			`echo >started; wait' & read x <started; kill $!; wait $!` + check, "0 free stopped", ""},
+		// As after Ctrl-C, when the watchdog is late: only its idle process shows the signal yet.
+		"the command exits before the signal is forwarded": {run + `--close $a -- sh -c '` + daemon +
+			`pkill -TERM -x -P $(ps -o ppid= $PPID) cat; exit 1'` + check, "1 free stopped", "terminating"},
 		"the time is over": {run + `--close --max-time 1s $a -- sh -c 'trap "" TERM; ` + daemon +
 			`trap "exit 0" TERM; wait'` + check, "123 free stopped", ""},
 		"a nested run remains": {run + `--close $a -- sh -c 'lockd run` + nested + check,

@@ -15,7 +15,6 @@ type run struct {
 	*descendants
 	status                           syscall.WaitStatus
 	hasExited, isExpired, isTimedOut bool
-	isInterrupted                    bool // a signal to stop was forwarded
 
 	timeoutAt     time.Duration // when MaxTime is over
 	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
@@ -48,7 +47,7 @@ func (r *run) commandExited(status syscall.WaitStatus, now time.Duration) {
 // mayLeaveDaemons reports whether the command has exited by itself under Limits.LeavesDaemons. A command that was
 // stopped may have left its work running, which must not continue beside the next holder.
 func (r *run) mayLeaveDaemons() bool {
-	wasStopped := r.isInterrupted || r.isExpired || r.killAt != unlimited
+	wasStopped := r.isExpired || r.killAt != unlimited
 	return r.LeavesDaemons && r.hasExited && r.status.Exited() && !wasStopped
 }
 

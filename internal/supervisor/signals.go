@@ -48,10 +48,8 @@ func isStopSignal(s syscall.Signal) bool {
 	return s == syscall.SIGTSTP || s == syscall.SIGTTIN || s == syscall.SIGTTOU
 }
 
-// isInterrupt reports whether a signal is one with which users and supervisors stop a job.
-func isInterrupt(s syscall.Signal) bool {
-	return s == syscall.SIGHUP || s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTERM
-}
+// interrupts are the signals with which users and supervisors stop a job.
+var interrupts = []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 
 // mayBeFromTerminal stands in for the witness where there is none. It assumes that the terminal is the only source of
 // its signals while this process is in the foreground.

@@ -29,4 +29,8 @@ func startWitness() *witness { return new(witness) }
 
 func (*witness) isForGroup(s syscall.Signal) bool { return mayBeFromTerminal(s) }
 
+func (*witness) process() int { return 0 }
+
+func hasPendingInterrupt(int) bool { return false }
+
 func (*witness) close() {}

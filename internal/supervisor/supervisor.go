@@ -164,7 +164,7 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 	}
 	r := newRun(limits, d, readClock())
 	for {
-		if r.mayLeaveDaemons() && s.permission.revokeUnlessLent() {
+		if r.mayLeaveDaemons() && !s.permission.wasInterrupted() && s.permission.revokeUnlessLent() {
 			return r.exitStatus(), nil
 		}
 		now, remaining := s.updatePermission(r.Remaining)
@@ -182,7 +182,6 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 			if !open { // the watchdog has died
 				s.signals, r.killAt = nil, now
 			} else if received.Signal != syscall.SIGCONT || isStopped.Load() {
-				r.isInterrupted = r.isInterrupted || isInterrupt(received.Signal)
 				s.deliver(received, cmd.Process, r)
 			}
 		case <-time.After(pause):

@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -55,6 +56,7 @@ func Watch(report func(text string)) (Exit, error) {
 		return Exit{}, fmt.Errorf("start the supervisor: %w", err)
 	}
 	defer w.forward.Close()
+	w.permission.witness.Store(int64(witness.process()))
 	if hasTerminal() {
 		defer reclaimTerminal()
 	}
@@ -83,7 +85,12 @@ func Watch(report func(text string)) (Exit, error) {
 		case s := <-signals:
 			received[s] = true
 			number := s.(syscall.Signal)
-			_, err := w.forward.Write(forwardedSignal{number, witness.isForGroup(number)}.encode())
+			if slices.Contains(interrupts, number) {
+				w.permission.isInterrupted.Store(true)
+			}
+			isForGroup := witness.isForGroup(number)
+			w.permission.witness.Store(int64(witness.process()))
+			_, err := w.forward.Write(forwardedSignal{number, isForGroup}.encode())
 			if err != nil && !errors.Is(err, syscall.EPIPE) { // EPIPE: the supervisor has just exited
 				report(fmt.Sprintf("the signal %v was not forwarded: %v", s, err))
 			}

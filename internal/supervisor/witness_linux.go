@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -80,6 +81,20 @@ func (w *witness) pending() (signals signalSet, isKnown bool) {
 	}
 	signals, isKnown = readSignalSet(w.idle.Process.Pid, "ShdPnd")
 	return signals | w.carried, isKnown
+}
+
+// process returns the id of the idle process, or 0.
+func (w *witness) process() int {
+	if w.idle == nil {
+		return 0
+	}
+	return w.idle.Process.Pid
+}
+
+// hasPendingInterrupt reports whether the idle process of a witness has got a signal that stops a job.
+func hasPendingInterrupt(process int) bool {
+	pending, _ := readSignalSet(process, "ShdPnd") // none if the process is gone
+	return slices.ContainsFunc(interrupts, func(s syscall.Signal) bool { return pending&setOf(s) != 0 && !isIgnored(s) })
 }
 
 func (w *witness) close() {
