@@ -215,6 +215,16 @@ func TestCancelledStepWithoutExec(t *testing.T) {
 	}
 }
 
+// Such a run cannot tell that its shell waits for it, so the warning is its only protection.
+func TestStepWithOtherChildrenGetsTheWarning(t *testing.T) {
+	h := newRecipeHost(t)
+	release := h.hold("production")
+	job := h.startJob(githubRunner, "sleep 600 & lockd run production -- true; kill $!", "CI=true", "GITHUB_ACTIONS=true")
+	waitForLine(t, job.output, `write "exec lockd run"`)
+	release()
+	job.awaitExit()
+}
+
 func TestRunOutlivesItsShell(t *testing.T) {
 	t.Parallel()
 	const run = "lockd run production -- touch deployed"

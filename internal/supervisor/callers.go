@@ -23,8 +23,8 @@ func (c *Callers) Update() {
 	}
 }
 
-// Exist reports whether Update has found a caller.
-func (c *Callers) Exist() bool { return len(c.chain) > 1 }
+// MayHideSignals reports whether the process has a caller, or runs below a shell that Update cannot prove to be one.
+func (c *Callers) MayHideSignals() bool { return len(c.chain) > 1 || hasShellAsParent(c.chain[0]) }
 
 // WereKilled reports whether one of the callers is gone.
 func (c *Callers) WereKilled() bool {

@@ -3,6 +3,7 @@ package supervisor
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -65,4 +66,10 @@ func isPipeline(first int, processes []string) bool {
 		}
 	}
 	return true
+}
+
+func hasShellAsParent(process int) bool {
+	parent, isKnown := parentOf(process)
+	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent))
+	return isKnown && err == nil && slices.Contains([]string{"sh\n", "bash\n", "dash\n", "zsh\n"}, string(name))
 }

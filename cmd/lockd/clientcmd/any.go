@@ -139,9 +139,7 @@ func (o *runOptions) takeAny(
 	if len(others) == 0 {
 		return nil, refusal
 	}
-	return acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
-		return o.acquireLocks(ctx, c, others, report)
-	})
+	return o.acquireLocks(ctx, c, others, report)
 }
 
 // splitInherited returns the locks that outer runs hold, those of the nearest run first, and the names of the others.

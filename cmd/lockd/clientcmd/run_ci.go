@@ -58,7 +58,7 @@ func watchCallers(ctx context.Context, callers *supervisor.Callers, report func(
 		case <-time.After(callerInterval):
 			callers.Update()
 		case <-warning:
-			if callers.Exist() && os.Getenv("GITHUB_ACTIONS") == "true" {
+			if callers.MayHideSignals() && os.Getenv("GITHUB_ACTIONS") == "true" {
 				report(`warning: if the job is cancelled, its shell hides that for some seconds, in which the ` +
 					`command can still start; write "exec lockd run"`)
 			}
