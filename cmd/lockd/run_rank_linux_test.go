@@ -21,6 +21,9 @@ func TestRunRank(t *testing.T) {
 			lockd run --rank 3 $a -- echo old; lockd acquire --rank 3 $a; echo $?
 			lockd run --rank 9007199254740991 $a -- echo again; lockd status $a | grep '^rank'`,
 			"new 75 again rank: 9007199254740991", "superseded by rank 9007199254740991"},
+		"a successor without a number": {held + `lockd run --rank 2 $a -- echo two & two=$!; queued 2
+			lockd run --latest $a -- echo back & wait $two; echo $?
+			LOCKD_LEASE=$lease lockd release; wait`, "75 back", "superseded by"},
 		"a wait that is over fails": {held + `lockd run --rank 1 -w 50ms $a -- echo ran; echo $?`, "75", "held by"},
 		"a rollback, and a cleared number": {`lockd run --rank 9 $a -- true; lockd run --latest $a -- echo back
 			lockd clear-rank $a --reason test; lockd clear-rank $a --reason test; echo $?

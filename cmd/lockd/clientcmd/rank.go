@@ -50,6 +50,13 @@ func (o *lockOptions) checkRank(names []string) error {
 	return nil
 }
 
+// isSupersededByRank reports whether a request with a rank has replaced this one. A successor without a rank may deploy
+// an older commit, so the run that it has replaced must not look successful.
+func isSupersededByRank(err error) bool {
+	refusal, isRefused := errors.AsType[*client.Error](err)
+	return isRefused && refusal.SupersededBy != nil && refusal.SupersededBy.Rank != 0
+}
+
 // clearRankCall is a call of lockd clear-rank.
 type clearRankCall struct {
 	call

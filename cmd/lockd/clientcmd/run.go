@@ -167,7 +167,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		status, err = exitRunFailed, nil
 	case errors.Is(err, client.ErrLost):
 		return cli.StatusError{Status: supervisor.StatusExpired, Err: err}
-	case o.rank != 0 && errors.Is(err, client.ErrSuperseded):
+	case o.rank != 0 && isSupersededByRank(err):
 		report(fmt.Sprintf("rank %d does not run: %s", o.rank, strings.TrimPrefix(err.Error(), "lockd: ")))
 		report("if the newer run was cancelled, start it again; if the numbers have restarted, use lockd clear-rank")
 		return nil
