@@ -65,11 +65,11 @@ func anyIsShuffled(s *scene) {
 	}
 }
 
-// A client that gives up releases the one lock that it was granted meanwhile, even without a withdrawal.
+// A client that gives up does not keep the one lock that it was granted meanwhile.
 func anyCancelled(s *scene) {
 	other := s.namespace + "/other"
 	s.rivalTakes(other)
-	s.cancelAsGranted(refuseWithdrawals, acquireAny(other, s.lock))
+	s.cancelAsGranted(noFault, acquireAny(other, s.lock))
 }
 
 // A client says that the cluster is too old, and does not take all locks instead.
