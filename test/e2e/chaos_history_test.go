@@ -248,14 +248,21 @@ func (s *service) electedSince(before map[float64]float64, except string) (terms
 	return terms
 }
 
-// drain waits until each namespace has no locks, all events have arrived, and all nodes have the
-// same state.
+// isInUse reports whether a listed lock has more than a rank, which stays for a day.
+func isInUse(listed any) bool {
+	l := listed.(map[string]any)
+	isFree := l["held"] == false && l["queue_length"] == 0.0 && l["closed_for_ms"] == nil && l["reserved"] == nil
+	return !isFree || l["rank"] == nil
+}
+
+// drain waits until each namespace has no locks in use, all events have arrived, and all nodes have
+// the same state.
 func (r *round) drain() {
 	r.Helper()
 	for _, w := range r.watchers {
 		r.await(promised(2*users.MaxAbandonedTime), w.Namespace+" is empty", func() bool {
 			locks, listed := proc.GetJSON(r.NodeURLs[0], "/v1/namespaces/"+w.Namespace+"/locks").Body["locks"].([]any)
-			return listed && len(locks) == 0
+			return listed && !slices.ContainsFunc(locks, isInUse)
 		})
 		ctx, cancel := context.WithTimeout(context.Background(), progressLimit)
 		if err := w.CatchUp(ctx); err != nil {
