@@ -145,8 +145,8 @@ func TestRecipesStop(t *testing.T) {
 		{recipes, "Hierarchical locks", `(lockd run .*)`, ctrlC, "db/shop"},
 		{recipes, "A free GPU or test device", `(?s)(.*lockd run --any.*)`, ctrlC, ""},
 		{recipes, "A rate limit", `(lockd run .*)`, ctrlC, ""},
-		{logins, "GitHub Actions", step, githubRunner, "deploy/shop"},
-		{logins, "GitLab CI", `script: (.*)`, gitlabRunner, "deploy/shop"},
+		{logins, "GitHub Actions", step, githubRunner, "production"},
+		{logins, "GitLab CI", `script: (.*)`, gitlabRunner, "production"},
 		{logins, "Kubernetes", `command: \[(.*)\]`, serviceManager, "jobs/import"},
 	} {
 		t.Run(tt.heading, func(t *testing.T) {

@@ -68,8 +68,21 @@ func TestJWTPageGitHubActions(t *testing.T) {
 	output, _ := shell.Script("(" + inWorkflow("- run") + ")")
 	wantInOutput(t, output, "github:repo:acme/shop:ref:refs/heads/main")
 
+	// The page promises that its grant fits the deploy recipes.
+	steps := regexp.MustCompile(`- run: (.*lockd run .* production .*)`).
+		FindAllStringSubmatch(manual.Read(t, "docs/recipes.md"), -1)
+	if len(steps) == 0 {
+		t.Fatal("no recipe deploys with the lock production")
+	}
+	for _, step := range steps {
+		output, _ := shell.Script("(GITHUB_RUN_NUMBER=1 GITHUB_SHA=abc; " + step[1] + ")")
+		wantInOutput(t, output, "github:repo:acme/shop:ref:refs/heads/main")
+	}
+	shell.Script(`(LOCKD_LEASE=$(lockd acquire production) && export LOCKD_LEASE && lockd keepalive && lockd release)`)
+	wantRefused(t, shell, "lockd run staging -- true", "lock:default/staging")
+
 	pullRequest := issuer.JWT("repo:acme/shop:pull_request", time.Hour)
-	wantRefused(t, shell, "LOCKD_TOKEN="+pullRequest+" lockd run deploy/shop -- true", "grant")
+	wantRefused(t, shell, "LOCKD_TOKEN="+pullRequest+" lockd run production -- true", "grant")
 }
 
 func TestJWTPageKubernetes(t *testing.T) {
