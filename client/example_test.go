@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
+	"net/http"
+	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -295,4 +298,39 @@ func ExampleClient_LeadWith() {
 	// Output:
 	// following 10.0.0.7:9000
 	// true
+}
+
+// Requests for one account take turns.
+func ExampleClient_LockWith() {
+	c := client.New()
+	defer c.Close()
+	settle := func(_ context.Context, name string, token uint64) error {
+		_, err := fmt.Println("settling", name, "with a token:", token > 0)
+		return err
+	}
+
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /accounts/{name}/settle", func(w http.ResponseWriter, r *http.Request) {
+		name := r.PathValue("name")
+		l, err := c.LockWith(r.Context(), client.Options{MaxWait: 5 * time.Second}, client.Exclusive("accounts/"+name))
+		if errors.Is(err, client.ErrHeld) {
+			http.Error(w, "the account is busy", http.StatusConflict)
+			return
+		}
+		if err == nil {
+			defer l.Unlock()
+			err = settle(l.Context(), name, l.Token())
+		}
+		if err != nil {
+			log.Printf("settle %q: %v", name, err)
+			http.Error(w, "the account may not be settled", http.StatusServiceUnavailable)
+		}
+	})
+
+	response := httptest.NewRecorder()
+	mux.ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/accounts/carol/settle", nil))
+	fmt.Println(response.Code)
+	// Output:
+	// settling carol with a token: true
+	// 200
 }

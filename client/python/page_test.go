@@ -3,6 +3,9 @@
 package python_test
 
 import (
+	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -20,12 +23,6 @@ func TestPage(t *testing.T) {
 	source := `
 create_report = lambda: "report"
 save = lambda report, fence: say("saved", fence > 0)
-fetch_issues = lambda: say("fetched")
-transfer = lambda sender, receiver, amount: say("transferred", amount)
-train = lambda gpu: say("trained on", gpu)
-run_tests = lambda device: say("tested", device in ("pixel-7", "pixel-8", "iphone-15"))
-deploy = lambda: say("deployed")
-send_invoices = lambda: say("invoiced")
 connect_to = lambda address: (say("following", address), follower.close())
 clean_up = lambda: say("cleaned up")
 follower = lockd.Client()
@@ -37,6 +34,9 @@ def start_due_jobs(fence):
         client.close()
 `
 	for _, b := range manual.Blocks(t, "docs/python.md", "") {
+		if b.IsUnder("Web servers and task queues") {
+			continue // TestPageWebApplication runs it
+		}
 		if strings.HasPrefix(b.Text(), "def follow") { // the leader calls it
 			source = b.Text() + source
 		} else if !b.IsShell() {
@@ -46,13 +46,52 @@ def start_due_jobs(fence):
 		}
 	}
 	p := n.start(t, source)
-	p.want("saved True", "saved True", "fetched", "tested True", "trained on 0", "deployed")
-	p.want("transferred 100", "cleaned up", "invoiced", "False [] 0", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "cleaned up", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
-	p.want("saved True", "saved True", "fetched", "tested True", "trained on 0", "deployed")
-	p.want("transferred 100", "held by lockdtest.Take")
-	p.want("True ['lockdtest.Take'] 0", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "held by lockdtest.Take", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
+}
+
+func TestReferenceMutex(t *testing.T) {
+	t.Parallel()
+	p := startNode(t).start(t, `
+client = lockd.Client()
+create_report = lambda: "report"
+save = lambda report, fence: say("saved", fence > 0)
+`+manual.Blocks(t, "docs/reference-clients.md", "A reusable mutex")[0].Text())
+	p.want("saved True")
+	p.wantEnd()
+}
+
+// The page's application has a response for a free lock, a held one and a lost one.
+func TestPageWebApplication(t *testing.T) {
+	t.Parallel()
+	n := startNode(t)
+	source := manual.Blocks(t, "docs/python.md", "Web servers and task queues")[0].Text() + `
+def settle(name, fence):
+    if name == "lost":
+        locks.close()
+    return fence
+`
+	source = strings.Replace(source, "wait=5", "wait=0.1", 1)
+	if err := os.WriteFile(filepath.Join(n.moduleDir, "page.py"), []byte(source), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.Take("accounts/taken")
+	addr := n.startFramework(t, "", strings.Fields("/usr/bin/python3 -m uvicorn --log-level warning --fd 3 page:app"))
+	post := func(account string, wantStatus int) {
+		resp, err := (&http.Client{Timeout: testTimeout}).Post("http://"+addr+"/accounts/"+account+"/settle", "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != wantStatus {
+			t.Errorf("%s: got %s, want %d", account, resp.Status, wantStatus)
+		}
+	}
+	post("alice", http.StatusOK)
+	post("taken", http.StatusConflict)
+	post("lost", http.StatusServiceUnavailable)
 }

@@ -1,7 +1,7 @@
 "use strict";
 
 // Each open request needs a connection, so a thousand callers could use up the files of their process and the
-// connections of a node. docs/writing-a-client.md explains these bounds.
+// connections of a node. docs/reference-clients.md explains these bounds.
 
 const { now } = require("./clock");
 const { Gates } = require("./gates");
