@@ -78,12 +78,16 @@ func TestGeneratedCommandReference(t *testing.T) {
 		{"[client flags](#client-flags)", clientFlags},
 		{"[node settings](configuration.md#settings)", flagsOf("serve")},
 	}
+	lockFlags := slices.DeleteFunc(flagsOf("acquire"), func(f *pflag.Flag) bool {
+		return indexOfFlag(clientFlags, f) >= 0
+	})
+	sharedByCommand := map[string][]flagSection{"run": {{"[flags of `lockd acquire`](#lockd-acquire)", lockFlags}}}
 	var page strings.Builder
 	for _, group := range slices.Concat(root.Groups(), []*cobra.Group{{Title: "Additional Commands:"}}) {
 		fmt.Fprintf(&page, "## %s commands\n\n", strings.Fields(group.Title)[0])
 		for _, cmd := range root.Commands() {
 			if cmd.GroupID == group.ID {
-				page.WriteString(commandSection(cmd, shared))
+				page.WriteString(commandSection(cmd, slices.Concat(shared, sharedByCommand[cmd.Name()])))
 			}
 		}
 	}

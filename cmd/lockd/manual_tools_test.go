@@ -24,8 +24,9 @@ func TestCommandLinePage(t *testing.T) {
 			scripts = append(scripts, b)
 		}
 	}
-	texts := blockTexts(t, 2, scripts)
-	script, renewal := texts[0], texts[1]
+	shell.Run(manual.Blocks(t, "docs/commands.md", "Pools")[0])
+	script := blockTexts(t, 1, scripts)[0]
+	renewal := blockTexts(t, 1, manual.Blocks(t, "docs/reference-run.md", ""))[0]
 	if !strings.Contains(script, "\nlockd keepalive\n") {
 		t.Fatalf("the script has no keepalive to replace:\n%s", script)
 	}

@@ -16,8 +16,9 @@ func TestGeneratedExitCodes(t *testing.T) {
 	header := []string{"code", "meaning"}
 	manual.Generated(t, referencePage, "exit codes", manual.Table(header,
 		[]string{strconv.Itoa(cli.ExitOK), "success"},
-		[]string{strconv.Itoa(cli.ExitFailed), "the command failed; for `lockd access can`, permission is denied"},
-		[]string{strconv.Itoa(cli.ExitUsage), "invalid arguments, variables or configuration file"},
+		[]string{strconv.Itoa(cli.ExitFailed), "the command failed, or its token, certificates or cluster id are " +
+			"malformed or unreadable; for `lockd access can`, permission is denied"},
+		[]string{strconv.Itoa(cli.ExitUsage), "invalid arguments, addresses or node settings"},
 		[]string{strconv.Itoa(exitHeld), "`lockd acquire`: the lock is held or still closed, or the wait was superseded"}))
 	manual.Generated(t, referencePage, "run exit codes",
 		manual.Table(append([][]string{header}, runExitStatuses...)...))
