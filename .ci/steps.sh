@@ -6,6 +6,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 # rapid would store a failing case in the source tree, and later runs would replay it in place of their seed.
 export RAPID_NOFAILFILE=true
 
+# The settings of a release. With any others, each dependency would be compiled once more for the package and the image.
+GOFLAGS="$(go env GOFLAGS) -trimpath"
+export GOFLAGS CGO_ENABLED=0
+
 logs=$(mktemp -d) || exit 1
 trap 'rm -rf "$logs"' EXIT
 
@@ -26,9 +30,9 @@ check_steps() {
 # run_step runs a step and records its outcome. The output appears in one piece when the step is over, because other
 # steps may be running too.
 run_step() {
-  local name=$1 began=$SECONDS outcome=ok
+  local name=$1 began=$SECONDS outcome=ok user system TIMEFORMAT='%0U %0S'
   printf -- '-- %s: started\n' "$name"
-  if ! ("step_$name") >"$logs/$name" 2>&1 </dev/null; then
+  if ! { time ("step_$name") >"$logs/$name" 2>&1 </dev/null; } 2>"$logs/$name.times"; then
     outcome=FAILED
     # Repeated at the end, where people look for it.
     {
@@ -36,7 +40,9 @@ run_step() {
       grep -E -A 8 'FAIL|panic:|DATA RACE' "$logs/$name" || tail -n 20 "$logs/$name"
     } | grep -v '^ok' | head -n 80 >>"$logs/failures"
   fi
-  printf '%-12s %-6s %4d s\n' "$name" "$outcome" $((SECONDS - began)) | tee -a "$logs/summary" >"$logs/$name.outcome"
+  read -r user system <"$logs/$name.times"
+  printf '%-12s %-6s %4d s, %4d s of CPU\n' "$name" "$outcome" $((SECONDS - began)) $((user + system)) |
+    tee -a "$logs/summary" >"$logs/$name.outcome"
   flock "$logs/summary" cat <(printf '\n== %s\n' "$name") "$logs/$name" "$logs/$name.outcome"
   [ "$outcome" = ok ]
 }
@@ -112,13 +118,15 @@ unpack_node_types() {
 # wrong in a package, the package is tested once more.
 race_tests() {
   local packages crashed output=$logs/race.output
+  # The detector needs cgo, but the programs that the tests build do not.
+  local go_test=(env CGO_ENABLED=1 go test -race -count=1 -exec 'env CGO_ENABLED=0')
   mapfile -t packages
-  go test -race -count=1 "$@" "${packages[@]}" | tee "$output"
+  "${go_test[@]}" "$@" "${packages[@]}" | tee "$output"
   [ "${PIPESTATUS[0]}" -ne 0 ] || return 0
   mapfile -t crashed < <(awk '
     /ThreadSanitizer: CHECK failed/ { crash = 1 }
     /^ *--- FAIL|DATA RACE/ { failure = 1 }
     /^(ok|FAIL) *\t/ { if ($1 == "FAIL" && crash && !failure) print $2; crash = failure = 0 }' "$output")
   [ ${#crashed[@]} -gt 0 ] && [ ${#crashed[@]} -eq "$(grep -c $'^FAIL\t' "$output")" ] || return 1
-  go test -race -count=1 "$@" "${crashed[@]}"
+  "${go_test[@]}" "$@" "${crashed[@]}"
 }
