@@ -2,17 +2,22 @@
 package docs
 
 import (
+	"go/ast"
+	"go/parser"
 	"go/scanner"
 	"go/token"
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"unicode"
+
+	"lockd/internal/testing/manual"
 )
 
 const protocol = "docs/design/protocol.md"
@@ -140,27 +145,118 @@ func TestRulesHaveEntries(t *testing.T) {
 }
 
 var (
-	mutantName = regexp.MustCompile(`(?m)^== (\S+)$`)
-	codeSpan   = regexp.MustCompile("`([^`]+)`")
+	ruleHeading    = regexp.MustCompile(`(?m)^### (R[^ :]+): `)
+	ruleInTestName = regexp.MustCompile(`^Test(R[0-9]+|RTime)`)
+	codeSpan       = regexp.MustCompile("`([^`]+)`")
 )
 
-// The packages, tests, scripts, mutants and model rules that the entries name exist.
-func TestProtocolNamesWhatExists(t *testing.T) {
-	r := readRepository(t)
-	known := make(map[string]bool)
-	for name, text := range r.files {
-		switch path.Ext(name) {
-		case ".go":
-			_, identifiers := goText(text)
-			for _, id := range identifiers {
-				known[id] = true
+// testedRules lists the rules that a file has tests for: those in the name or the doc comment of a test function, or in
+// the comments of a script of the state machine.
+func testedRules(t *testing.T, name, text string) (rules []string) {
+	t.Helper()
+	switch {
+	case path.Dir(name) == "lease/testdata":
+		for line := range strings.Lines(text) {
+			if strings.HasPrefix(line, "#") {
+				rules = append(rules, citations(line)...)
 			}
-		case ".diff":
-			for _, m := range mutantName.FindAllStringSubmatch(text, -1) {
-				known[m[1]] = true
+		}
+	case strings.HasSuffix(name, "_test.go"):
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, decl := range file.Decls {
+			test, isFunc := decl.(*ast.FuncDecl)
+			if !isFunc || !strings.HasPrefix(test.Name.Name, "Test") {
+				continue
+			}
+			if m := ruleInTestName.FindStringSubmatch(test.Name.Name); m != nil {
+				rules = append(rules, strings.Replace(m[1], "RTime", "R-time", 1))
+			}
+			rules = append(rules, citations(test.Doc.Text())...)
+		}
+	}
+	return rules
+}
+
+func TestTestedRules(t *testing.T) {
+	const goFile = `package p
+// A helper (R4).
+func helper() {}
+func TestR21Votes() { /* R5 */ }
+// Expiry (R6).
+func TestRTimeTimers() {}
+func TestRestore() {}`
+	for _, c := range []struct {
+		name, text string
+		want       []string
+	}{
+		{"p/p_test.go", goFile, []string{"R21", "R-time", "R6"}},
+		{"p/p.go", goFile, nil},
+		{"lease/testdata/a.txt", "# Intents (R9).\nacquire R3\n", []string{"R9"}},
+	} {
+		if got := testedRules(t, c.name, c.text); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// The protocol lists no tests. Readers search for a rule's number, so some test must carry it.
+func TestEveryRuleHasATest(t *testing.T) {
+	r := readRepository(t)
+	tested := make(map[string]bool)
+	for name, text := range r.files {
+		if strings.HasPrefix(name, "test/docs/") {
+			continue // has examples
+		}
+		for _, id := range testedRules(t, name, text) {
+			tested[id] = true
+		}
+	}
+	for _, m := range ruleHeading.FindAllStringSubmatch(r.files[protocol], -1) {
+		if !tested[m[1]] {
+			t.Errorf("no test names %s, in its name or in its comment", m[1])
+		}
+	}
+}
+
+// The protocol's command finds a rule's Go tests, scripts and mutants.
+func TestSearchFindsTheTestsOfARule(t *testing.T) {
+	blocks := manual.Blocks(t, "docs/design/protocol.md", "Finding the tests of a rule")
+	search := exec.Command("sh", "-c", blocks[0].Text())
+	search.Dir = manual.Root(t)
+	found, err := search.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, found)
+	}
+	for _, want := range []string{"func TestR33", "lease/testdata/r33_", "deliberate/supersede.diff"} {
+		if !strings.Contains(string(found), want) {
+			t.Errorf("the output lacks %q:\n%s", want, found)
+		}
+	}
+}
+
+// The table at the top of the protocol links to every rule, under the words of its heading.
+func TestProtocolListsEveryRule(t *testing.T) {
+	text := readRepository(t).files[protocol]
+	top, _, _ := strings.Cut(text, "\n## ")
+	for line := range strings.Lines(text) {
+		if !ruleHeading.MatchString(line) {
+			continue
+		}
+		id, title, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(line, "###")), ": ")
+		for anchor := range anchors(line) {
+			if cell := "| [" + id + "](#" + anchor + "): " + title + " |"; !strings.Contains(top, cell) {
+				t.Errorf("the table of rules in %s lacks %s", protocol, cell)
 			}
 		}
 	}
+}
+
+// Every rule says where it is kept, and these packages and files exist.
+func TestProtocolNamesWhatExists(t *testing.T) {
+	r := readRepository(t)
 	checked := 0
 	for paragraph := range strings.SplitSeq(r.files[protocol], "\n\n") {
 		if !strings.HasPrefix(paragraph, "Kept in ") {
@@ -168,7 +264,7 @@ func TestProtocolNamesWhatExists(t *testing.T) {
 		}
 		checked++
 		for _, m := range codeSpan.FindAllStringSubmatch(paragraph, -1) {
-			if name := m[1]; !known[name] && !r.has(name) {
+			if name := m[1]; !r.has(name) {
 				t.Errorf("%s names %s, which does not exist", protocol, name)
 			}
 		}
