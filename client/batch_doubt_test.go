@@ -137,6 +137,7 @@ func TestOwnGrantDoesNotBlockACall(t *testing.T) {
 	}
 }
 
+// Covers R31.
 func TestOwnGrantIsNoRefusal(t *testing.T) {
 	for name, sends := range map[string][]sendOutcome{
 		"lost, and all retries are refused": {appliedBut(errConnection), notApplied(noRoute)},
@@ -213,7 +214,7 @@ func TestRefusalInDoubtStandsIfTheHolderIsAnother(t *testing.T) {
 	}
 }
 
-// S1: a replay also returns the grants that other callers of the batch are using.
+// S1: a replay also returns the grants that other callers of the batch are using (R31).
 func TestReplayReleasesOnlyUnusedGrants(t *testing.T) {
 	withWaits(t, func(t *testing.T, c *Client, f *batchCluster) {
 		var isHidden atomic.Bool

@@ -199,6 +199,7 @@ func TestCallsGiveUpWhileABatchIsInDoubt(t *testing.T) {
 	})
 }
 
+// Covers R31.
 func TestLaneIsAbandonedAfterAMinute(t *testing.T) {
 	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
 		f.onBatch = func(*fakeRequest, *api.BatchRequest) any { return errConnection }

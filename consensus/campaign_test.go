@@ -75,6 +75,7 @@ func TestNoCampaignWithTheVotesOfFormerMembers(t *testing.T) {
 
 // A leader transfers the leadership to a node that has the whole log, but has not applied
 // it. The node must lead only after the replay.
+// Covers a departure from raft's contract (R2): unused fields of messages carry hints.
 func TestHandOverWaitsForAReplay(t *testing.T) {
 	t.Run("the replay ends soon", func(t *testing.T) {
 		n := replayOnNode3(t, 20)

@@ -54,6 +54,7 @@ func TestDelayedCommitsWaitForTheNextAppend(t *testing.T) {
 }
 
 // A follower learns of a commit soon, even if no entry and no heartbeat follows.
+// Covers a departure from raft's contract (R2): messages are delayed, refused or dropped.
 func TestDelayedCommitsReachFollowers(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)

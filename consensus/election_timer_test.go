@@ -37,6 +37,7 @@ func (n *testNet) runWithSlowWrites(limit int, writeTicks map[NodeID]int) (hasLe
 	return false
 }
 
+// Covers a departure from raft's contract (R2): ticks are skipped while votes are written.
 func TestElectionOnSlowDisks(t *testing.T) {
 	for name, writeTicks := range map[string]map[NodeID]int{
 		"both as slow as the timeout": {2: testElection, 3: testElection},

@@ -162,7 +162,7 @@ func (n *testNet) finishChange(t *testing.T, c jointCase, change *changed, down 
 }
 
 // A node dies for good at any step of a change. The group goes on if a majority of the
-// members before the change is up, and after the change if a majority of the new ones is.
+// members before the change is up, and after the change if a majority of the new ones is (R21).
 func TestDeathAtEachStepOfAJointChange(t *testing.T) {
 	eachStep(t, func(t *testing.T, c jointCase, n *testNet, change *changed, id NodeID) {
 		members := c.want
@@ -233,6 +233,7 @@ func TestSnapshotOfAJointConfiguration(t *testing.T) {
 
 // All nodes crash when only a leaving voter has stored that the change is committed, and has an entry that the leader
 // had not written yet. It can neither campaign nor vote for the former leader, which still needs its vote.
+// Covers a departure from raft's contract (R2): pre-votes name the last applied entry.
 func TestR21FormerVotersReportTheCommitOfTheirRemoval(t *testing.T) {
 	for name, change := range map[string]MemberChange{
 		"removed": remove(2, 3), "demoted": {AddLearners: []ReplicaID{2, 3}},
@@ -263,6 +264,7 @@ func TestR21FormerVotersReportTheCommitOfTheirRemoval(t *testing.T) {
 }
 
 // The leader dies when a promoted learner has the longest log, but does not know that its promotion is committed.
+// Covers a departure from raft's contract (R2): pre-votes name the last applied entry.
 func TestR21PromotedLearnerWithTheLongestLog(t *testing.T) {
 	n, _ := jointCase{voters: 2, learners: []NodeID{3}, change: promote(3)}.begin(t)
 	change := n.nodes[1].r.log.lastIndex

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/raft/v3/raftpb"
 )
 
-// A request that is delayed must not add a member that was removed since.
+// A request that is delayed must not add a member that was removed since (R21).
 func TestLateChangeIsRefused(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -28,7 +28,8 @@ func TestLateChangeIsRefused(t *testing.T) {
 
 // A snapshot replaces raft's configuration at once, and the state machine's only when it is
 // installed. If a replica applied an earlier membership change in between, raft would
-// count the votes of other members than the group has.
+// count the votes of other members than the group has (R21).
+// Covers a departure from raft's contract (R2): a Ready is held while messages are stepped.
 func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 	n := startTestNet(t, 3, 1000)
 	n.elect(1)
@@ -73,6 +74,7 @@ func TestSnapshotComesAfterEarlierMemberChanges(t *testing.T) {
 
 // raft panics if it applies a change that does not fit the members, such as leaving a joint configuration that the
 // group is not in. Every replica skips such an entry, also when it replays its log.
+// Covers a departure from raft's contract (R2): ApplyConfChange is not called if it would panic.
 func TestImpossibleChangeIsSkipped(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)

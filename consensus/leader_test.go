@@ -158,6 +158,7 @@ func TestSilentLeaderIsNotGone(t *testing.T) {
 
 // A leader continues to lead if only one follower takes it for dead, and that follower
 // follows it again.
+// Covers a departure from raft's contract (R2): TickQuiesced replaces Tick.
 func TestLeaderThatIsNotGone(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)

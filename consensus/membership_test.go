@@ -718,6 +718,7 @@ func TestLearnerOfAnIdleGroupIsPromoted(t *testing.T) {
 // A node is removed and deletes its replica. Then the leader dies, and the others crash
 // before the next write. If they had forgotten the removal, two of four voters would
 // never be a quorum.
+// Covers a departure from raft's contract (R2): a new commit index waits for the next write.
 func TestRemovalIsKnownAfterACrash(t *testing.T) {
 	n := newTestNet(t, 4)
 	n.elect(2)

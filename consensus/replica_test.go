@@ -52,6 +52,7 @@ func TestR2LeaderAppliesOnlyWhatItsDiskHas(t *testing.T) {
 
 // R2: no message has a commit index above the last durable entry of its sender. Otherwise
 // followers would apply an entry that the leader can lose in a power failure.
+// Covers a departure from raft's contract (R2): the commit index in messages is lowered.
 func TestR2CommitIsLoweredToWhatIsDurable(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -100,6 +101,7 @@ func TestR2LoneVoterAcknowledgesAfterTheWrite(t *testing.T) {
 
 // R2: no message leaves before the write of a new term has returned. Otherwise the only
 // voter could win the same term twice, before and after a crash.
+// Covers a departure from raft's contract (R2): appends and heartbeats are sent before earlier Readys are written.
 func TestR2NothingLeavesBesideAChangeOfTerm(t *testing.T) {
 	n := newTestNet(t, 1)
 	n.elect(1)
@@ -129,6 +131,7 @@ func TestR2NothingLeavesBesideAChangeOfTerm(t *testing.T) {
 }
 
 // R2: a vote leaves only after its write. Otherwise a node could vote twice in one term.
+// Covers a departure from raft's contract (R2): Advance is called before the write returns.
 func TestR2VoteLeavesAfterItsWrite(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.drop = isolate(3)
@@ -171,6 +174,7 @@ func TestR2VoteInAKnownTermLeavesAfterItsWrite(t *testing.T) {
 }
 
 // R2: a follower acknowledges an entry only after its write.
+// Covers a departure from raft's contract (R2): Advance is called before the write returns.
 func TestR2FollowerAcknowledgesAfterItsWrite(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -467,6 +471,7 @@ func TestRTimeStateMachineGetsStandstillsAfterReceivedRequests(t *testing.T) {
 }
 
 // R21: a leader with a hung disk transfers the leadership and sends no other messages.
+// Covers a departure from raft's contract (R2): MsgTimeoutNow is sent while the disk hangs.
 func TestR21LeaderWithAHungDiskStepsAside(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -640,6 +645,7 @@ func TestR21SnapshotAndAppendInOneReady(t *testing.T) {
 // R6, S3: a leader with a hung disk has given up its term, and then its disk works again.
 // If it led in the same term again, an Expire that it had appended before could still be
 // applied, and end a lease that was renewed in between.
+// Covers a departure from raft's contract (R2): messages are delayed, refused or dropped.
 func TestR6SilentLeaderNeverLeadsItsTermAgain(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)
@@ -673,6 +679,7 @@ func TestR6SilentLeaderNeverLeadsItsTermAgain(t *testing.T) {
 
 // R5: queries, and with them keepalives, are answered as long as a quorum answers, even
 // slowly. A follower with an fsync of three ticks answers heartbeats three ticks late.
+// Covers a departure from raft's contract (R2): heartbeat responses are sent before entries are written.
 func TestR5QueriesSurviveSlowFollowers(t *testing.T) {
 	n := newTestNet(t, 3)
 	n.elect(1)

@@ -54,6 +54,7 @@ func reachFigure8(t *testing.T) (n *testNet, old *outcome) {
 
 // R2: an entry of an earlier term is committed only when a quorum has an entry of the leader's term
 // on disk.
+// Covers a departure from raft's contract (R2): appends and heartbeats are sent before earlier Readys are written.
 func TestR2EarlierTermWaitsForTheLeadersFirstEntry(t *testing.T) {
 	t.Run("the write returns", func(t *testing.T) {
 		n, old := reachFigure8(t)
@@ -115,6 +116,7 @@ func TestR21NewLeaderWithAHungDiskStepsAside(t *testing.T) {
 }
 
 // R21: a leader is deposed in the turn in which a removed member requests its vote.
+// Covers a departure from raft's contract (R2): the leader builds appends for removed members.
 func TestR21DeposedLeaderSendsRemovedMemberNothing(t *testing.T) {
 	n := newTestNet(t, 4)
 	n.elect(1)
@@ -142,6 +144,7 @@ func TestR21DeposedLeaderSendsRemovedMemberNothing(t *testing.T) {
 }
 
 // A new leader replaces the last entry of a Ready that is held for its membership change.
+// Covers a departure from raft's contract (R2): a Ready is held while messages are stepped.
 func TestLeaderChangesWhileAReadyIsHeld(t *testing.T) {
 	n := newTestNet(t, 3)
 	node := n.nodes[3]

@@ -12,7 +12,7 @@ import (
 // TestCombineSurvivors combines the states of several groups during transactions and moves.
 // If no log lacks an entry, the new cluster has what a backup would have. Otherwise it still
 // has every lock whose group and whose lease's home group have their last entries, and no
-// lock without a lease.
+// lock without a lease (R26).
 func TestCombineSurvivors(t *testing.T) {
 	seen := make(map[string]int)
 	rapid.Check(t, func(t *rapid.T) {

@@ -46,7 +46,7 @@ func (room keyRoomModel) refuses(m *model, cmd *leasepb.Command) bool {
 }
 
 // With hardly any room for keys, a command either behaves as the model does without a limit, or is refused as
-// keyRoomModel predicts and changes no lock.
+// keyRoomModel predicts and changes no lock (R8).
 func TestPropertiesWithoutRoomForKeys(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newHistory()

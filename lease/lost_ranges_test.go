@@ -10,6 +10,7 @@ import (
 
 // TestEndLostLeases loses one of several groups during transactions. In the others, no lease
 // with a part in the lost group lives on, and nobody else gets its locks at once (S1).
+// Covers R26.
 func TestEndLostLeases(t *testing.T) {
 	seen := make(map[string]int)
 	rapid.Check(t, func(t *rapid.T) {

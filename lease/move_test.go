@@ -16,7 +16,7 @@ import (
 // TestMoves is TestTransactions while namespaces move between groups. Every step of a
 // move arrives late, twice, and in any order that the system group allows, and moves are
 // cancelled at any time. At most one group has a namespace active, tokens grow across
-// groups, and an activated range has the same records as the frozen one.
+// groups, and an activated range has the same records as the frozen one (R7, R29).
 func TestMoves(t *testing.T) {
 	seen := make(map[string]int)
 	rapid.Check(t, func(t *rapid.T) {

@@ -109,7 +109,7 @@ func TestR8ProbeNamesTheNamespacesOfOtherGroups(t *testing.T) {
 	}
 }
 
-// S6: after a retry of a part was refused, the first send must not arrive late and release a newer grant.
+// S6: after a retry of a part was refused, the first send must not arrive late and release a newer grant (R8).
 func TestS6RefusedPartVoidsItsEarlierSends(t *testing.T) {
 	g := newSmallGroup(1, 0)
 	g.fillBudget(t)

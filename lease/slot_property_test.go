@@ -12,7 +12,7 @@ import (
 )
 
 // TestSlotProperties is TestProperties with requests that mostly ask for slots. Each holder must have the slots that
-// the model gives it, and every result and event must report these.
+// the model gives it, and every result and event must report these (R32).
 func TestSlotProperties(t *testing.T) {
 	seen := make(map[string]int)
 	rapid.Check(t, func(t *rapid.T) {

@@ -116,6 +116,7 @@ func TestPoolConflictNamesBothPools(t *testing.T) {
 }
 
 // Beyond maxLockDelays, lock-delays are joined. The joined one keeps all their slots, and frees them when it ends.
+// Covers R32.
 func TestJoinedLockDelaysKeepTheirSlots(t *testing.T) {
 	const holders = 2 * (maxLockDelays + 5)
 	s := loaded(0, 0)

@@ -136,7 +136,7 @@ func restoredConfig(t *testing.T, disk vfs.FS, dir string) Config {
 	return c
 }
 
-// S1: locks that were granted after the backup may still be held when the cluster is restored.
+// S1: locks that were granted after the backup may still be held when the cluster is restored (R26).
 func TestRestoredBackupWithAGrantPause(t *testing.T) {
 	inBubble(t, testRestoredBackupWithAGrantPause)
 }

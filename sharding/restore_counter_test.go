@@ -82,7 +82,7 @@ func TestResetCounterWithAWrongClock(t *testing.T) {
 }
 
 // S2: every token of a lock is greater than all before, over random backups, restores and resets, some of them only
-// microseconds apart. The history begins under an earlier release, whose own tokens may go back.
+// microseconds apart. The history begins under an earlier release, whose own tokens may go back (R16).
 func TestS2TokensGrowOverRestoresAndResets(t *testing.T) {
 	runs := soak.Size[uint64](100, 1_000)
 	if testing.Short() {

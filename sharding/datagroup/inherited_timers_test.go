@@ -89,7 +89,7 @@ func TestR25LazyTimersCountFromTheElection(t *testing.T) {
 }
 
 // Each turn of an election, a hand-over and a mass expiry handles a bounded number of timers, and together they
-// handle all.
+// handle all (R25).
 func TestTurnsDoNotGrowWithTheLeases(t *testing.T) {
 	const leases = 4 * timerPageSize
 	r := newRig(t)

@@ -32,7 +32,7 @@ func waitTimer(n uint64, wait time.Duration) lease.TimerChange {
 	return lease.TimerChange{ID: lease.TimerID{Kind: lease.TimerWait, Boot: 1, Number: n, Lease: leaseID(int(n)), Namespace: "jobs", Lock: "l"}, Duration: wait}
 }
 
-// Each step happens at a second. The expected timers are those that have expired by then.
+// Each step happens at a second. The expected timers are those that have expired by then (R6).
 func TestTimers(t *testing.T) {
 	const s = time.Second
 	type step struct {

@@ -27,7 +27,7 @@ func (r *rig) isAlive(n int) bool {
 }
 
 // A shorter TTL ends no lease before the time that its holder was promised, also after an
-// election. When that time is over, the promise is forgotten.
+// election. When that time is over, the promise is forgotten (R6).
 func TestChangedTTLKeepsPromises(t *testing.T) {
 	r := newRig(t)
 	r.create(1, time.Hour, 0)
@@ -169,7 +169,7 @@ func TestRepeatedChangeOfTTL(t *testing.T) {
 }
 
 // A forced release first tells the home group of the lease, so that no keepalive which is
-// sent after its answer conceals the loss.
+// sent after its answer conceals the loss (R24).
 func TestForcedReleaseIsNotedByTheHomeGroup(t *testing.T) {
 	h := newHomeRig(t)
 	h.finish(1, 5, "x", h.reserves(1, 5, "x"))
@@ -194,7 +194,7 @@ func TestForcedReleaseIsNotedByTheHomeGroup(t *testing.T) {
 }
 
 // S6: a forced release takes effect in the entry that releases, also for the holders that have come
-// while home groups were told and the barrier had expired. It ends when its sender gives up.
+// while home groups were told and the barrier had expired. It ends when its sender gives up (R24).
 func TestForcedReleaseTakesHoldersThatComeMeanwhile(t *testing.T) {
 	for _, givesUp := range []bool{false, true} {
 		h := newHomeRig(t)

@@ -77,6 +77,7 @@ func TestGroupIsResetAtEachStepOfAMove(t *testing.T) {
 
 // The time for which a new group is closed begins when all other groups have ended the leases
 // with a part in the lost one: until then, these could still be renewed (S1).
+// Covers R26.
 func TestClosedTimeBeginsWhenLostLeasesHaveEnded(t *testing.T) {
 	c := newRealm(t, 3, "n1", "n2", "n3")
 	silentUntil := c.now + 30*time.Second
@@ -104,6 +105,7 @@ func TestClosedTimeBeginsWhenLostLeasesHaveEnded(t *testing.T) {
 
 // A group is reset at each step of moves between the others. When its successor opens, no lease that had a lock in it
 // is alive, not even one that was on its way to another group (S1).
+// Covers R26.
 func TestResetEndsLeasesThatAreMoving(t *testing.T) {
 	const lostNamespace = "shared"
 	resetsDuringMoves := 0

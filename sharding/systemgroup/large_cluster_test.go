@@ -128,7 +128,7 @@ func TestMovesOfDifferentGroupsOverlap(t *testing.T) {
 	}
 }
 
-// R1: a group takes part in one move at a time. Before format 6, the whole cluster does.
+// R1: a group takes part in one move at a time. Before format 6, the whole cluster does (R23).
 func TestWhichMovesMayBeOpenTogether(t *testing.T) {
 	for _, tt := range []struct {
 		format, from, to uint64

@@ -19,7 +19,7 @@ var overlapSeeds = uint64(12)
 
 // The controller's workers do not wait for each other, so each order that safety needs has to be kept on purpose.
 // Here changes, cancellations, resets, failures and new controllers strike at random moments of each other. The test
-// checks the outcome, and not the rules that should lead to it.
+// checks the outcome, and not the rules that should lead to it (R23).
 func TestOverlappingActivities(t *testing.T) {
 	seen, runs := make(map[string]int), uint64(0)
 	for seed := range overlapSeeds {

@@ -114,7 +114,7 @@ func jwtExpiresInWait(s *scene) {
 	s.release(call, s.lock)
 }
 
-// A holder survives the gap between two JWTs.
+// A holder survives the gap between two JWTs (R42).
 func jwtExpiresInHold(s *scene) {
 	file := s.newTokenFile(lastingJWT)
 	call := s.acquire(s.startClient(shortTTL, file.variable()), adapter.Forever, s.lock)
@@ -133,7 +133,7 @@ func jwtExpiresInHold(s *scene) {
 	s.release(call, s.lock)
 }
 
-// A holder keeps and releases its lock after its JWT has expired, and the source of the next one has failed.
+// A holder keeps and releases its lock after its JWT has expired, and the source of the next one has failed (R42).
 func jwtSourceFails(s *scene) {
 	sign := func(lifetime time.Duration) string {
 		return s.cluster.issuer.Sign(testissuer.Claims{"aud": lastingAudience, "exp": time.Now().Add(lifetime).Unix()})

@@ -94,6 +94,7 @@ func TestRestoreFromAMajorityOfDirectories(t *testing.T) {
 // Two of three nodes grant a lock that the third one never hears of, and their disks are lost.
 // The cluster that is restored from the third one grants the lock again, but not before the
 // lease of the lost grant has ended (S1), and with a greater token (S2).
+// Covers R26.
 func TestRestoreFromADirectoryWithoutTheLastGrant(t *testing.T) {
 	parallelUnlessTimed(t)
 	const ttl = 4 * time.Second
@@ -131,7 +132,7 @@ func TestRestoreFromADirectoryWithoutTheLastGrant(t *testing.T) {
 
 // Two of five nodes are lost, and with them the majority of some data groups. These are reset. A
 // lock that such a group had granted is granted again, but not before its lease has ended (S1),
-// and with a greater token (S2). So is a lock of another group whose lease was in a lost one.
+// and with a greater token (S2). So is a lock of another group whose lease was in a lost one (R26).
 func TestResetOfALostGroup(t *testing.T) {
 	parallelUnlessTimed(t)
 	const ttl, closedFor = shortTTL, shortTTL + time.Second

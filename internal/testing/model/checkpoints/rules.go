@@ -8,13 +8,13 @@ const (
 	// AllRules means that no rule is missing.
 	AllRules Rule = iota
 	// RefusesFromProposal: a leader answers no keepalive from the moment in which it
-	// proposes a checkpoint. Without it, the leader answers until the entry is applied.
+	// proposes a checkpoint. Without it, the leader answers until the entry is applied (R25).
 	RefusesFromProposal
 	// RefusesWhileUnknown: it answers none either while the outcome of that proposal is
 	// unknown.
 	RefusesWhileUnknown
 	// RenewsInTheLog: a keepalive of a lease with a checkpoint is answered only after a
-	// renewal in the log.
+	// renewal in the log (R25).
 	RenewsInTheLog
 	// AnswersWhenApplied: the leader answers when the renewal is applied, and not when it is
 	// proposed.
@@ -24,9 +24,9 @@ const (
 	// SuccessorRefuses: these rules are also kept by a new leader that finds a checkpoint.
 	SuccessorRefuses
 	// MeasuresAtProposal: the remaining time is measured when the checkpoint is proposed, and
-	// not when the leader noticed that the client was silent.
+	// not when the leader noticed that the client was silent (R25).
 	MeasuresAtProposal
-	// OneEntryAtATime: no checkpoint is proposed while a renewal is not yet applied.
+	// OneEntryAtATime: no checkpoint is proposed while a renewal is not yet applied (R25).
 	OneEntryAtATime
 
 	ruleCount // the number of rules, with AllRules

@@ -13,7 +13,7 @@ const (
 	NoCheckpointInChange PromiseRule = "no checkpoint of the lease is proposed behind a change"
 	NoLoweringInChange   PromiseRule = "no checkpoint of the promise is proposed behind a change"
 	SuccessorKeeps       PromiseRule = "a new leader waits for the promise"
-	StartsFromSmaller    PromiseRule = "a new leader starts from the smaller of the checkpoint and the promise"
+	StartsFromSmaller    PromiseRule = "a new leader starts from the smaller of the checkpoint and the promise" // R25
 	HandOverLowers       PromiseRule = "a hand-over logs what is left of the promise"
 	HandOverCheckpoints  PromiseRule = "a hand-over logs what is left of the lease"
 )

@@ -17,14 +17,14 @@ const (
 	ReadsAfterChange   Rule = "a read at home that overlaps the acquire counts only if the lock has not changed since"
 	ReadsAfterLoss     Rule = "such a read counts only if the lock is not listed as lost"
 	ReadForgetsLoss    Rule = "the read at home removes the loss of an earlier token"
-	KeepsBeforeForget  Rule = "a loss is removed only for a grant that can no longer be taken back"
+	KeepsBeforeForget  Rule = "a loss is removed only for a grant that can no longer be taken back" // R24
 	ForgetsOnlyEarlier Rule = "a loss is removed only for a greater token"
 	KeepsGreaterToken  Rule = "a late note does not replace the loss of a greater token"
 	NotesFirst         Rule = "the home group notes the loss before the lock is released"
-	ChecksNotedToken   Rule = "a forced release begins again for a holder that it has not noted"
-	BarrierStopsGrants Rule = "the barrier closes the lock to acquires"
-	BarrierStopsQueue  Rule = "the barrier closes the lock to its queue"
-	BarrierExpires     Rule = "the barrier of an abandoned release expires"
+	ChecksNotedToken   Rule = "a forced release begins again for a holder that it has not noted" // R24
+	BarrierStopsGrants Rule = "the barrier closes the lock to acquires"                          // R24
+	BarrierStopsQueue  Rule = "the barrier closes the lock to its queue"                         // R24
+	BarrierExpires     Rule = "the barrier of an abandoned release expires"                      // R24
 )
 
 // The violations.

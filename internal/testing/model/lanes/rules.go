@@ -24,12 +24,12 @@ const (
 	SourceKeeps     Rule = "the old group keeps its records"
 	GreaterWins     Rule = "the greater number wins in a move"
 	EqualUnite      Rule = "equal numbers unite their positions in a move"
-	MoveRestartsAge Rule = "a record that a move brings has its full time"
+	MoveRestartsAge Rule = "a record that a move brings has its full time" // R31
 )
 
 // The rules of time.
 const (
-	KeepsTwoMinutes Rule = "a record stays for two minutes"
+	KeepsTwoMinutes Rule = "a record stays for two minutes" // R31
 	ExpiryNamesUse  Rule = "an expiry has no effect on a record that was used after its proposal"
 	BoundsFlight    Rule = "no send is in flight for longer than a minute"
 )
@@ -37,6 +37,6 @@ const (
 // The rules of the client.
 const (
 	Abandons     Rule = "the client abandons a lane after a minute"
-	AwaitsFinal  Rule = "the client takes the ordinary route only after a final result"
+	AwaitsFinal  Rule = "the client takes the ordinary route only after a final result" // R31
 	WholeIsNoEnd Rule = "a refusal of the whole request is not final"
 )

@@ -17,17 +17,17 @@ type Rule string
 
 // The rules.
 const (
-	ChecksTicket      Rule = "an acquire registers only if its ticket is at least the slot"
+	ChecksTicket      Rule = "an acquire registers only if its ticket is at least the slot" // R29
 	TicketComesFirst  Rule = "Register is sent after the ticket was received"
 	NeedsLiveLease    Rule = "Register refuses an ended lease"
-	RegistersAfresh   Rule = "Register gives a listed namespace a new number"
-	ComparesNumber    Rule = "a trim unlists a namespace only under the number that it was sent with"
-	TrimAlwaysRaises  Rule = "a trim raises the slot even without a registration"
-	TrimSparesWaiters Rule = "a registration with a queue entry is not idle"
-	DropAlwaysRaises  Rule = "a Drop raises the slot even without a registration"
+	RegistersAfresh   Rule = "Register gives a listed namespace a new number"                         // R29
+	ComparesNumber    Rule = "a trim unlists a namespace only under the number that it was sent with" // R11
+	TrimAlwaysRaises  Rule = "a trim raises the slot even without a registration"                     // R11
+	TrimSparesWaiters Rule = "a registration with a queue entry is not idle"                          // R11
+	DropAlwaysRaises  Rule = "a Drop raises the slot even without a registration"                     // R29
 	DropCancelsWaits  Rule = "a Drop removes queue entries"
-	ActivateRaises    Rule = "Activate raises the slots"
-	ThawRaises        Rule = "Thaw raises the slots"
+	ActivateRaises    Rule = "Activate raises the slots" // R29
+	ThawRaises        Rule = "Thaw raises the slots"     // R29
 	RaisesAbove       Rule = "Activate and Thaw raise the slots above the counter"
 	CounterFollows    Rule = "Activate raises the counter to the old group's counter"
 	SplitsAfresh      Rule = "a move that separates a lease from its lock lists the namespace under a new number"

@@ -13,11 +13,11 @@ type Rule string
 
 // The rules.
 const (
-	LooksUp           Rule = "a repeat gets the remembered outcome"
+	LooksUp           Rule = "a repeat gets the remembered outcome" // R27
 	DropsEarlierSends Rule = "a send has no effect after a later one"
-	KeepsAfterLoss    Rule = "a request with a lost answer is not reported as heard"
+	KeepsAfterLoss    Rule = "a request with a lost answer is not reported as heard" // R27
 	CancelVoids       Rule = "a send has no effect after its Cancel"
-	CancelNamesSend   Rule = "a Cancel has no effect after a later send"
+	CancelNamesSend   Rule = "a Cancel has no effect after a later send" // R27
 	CancelTakesBack   Rule = "a Cancel removes its request from the holder"
 	ListsRecipients   Rule = "a holder stays until its last recipient is cancelled"
 )

@@ -14,21 +14,21 @@ type Rule string
 
 // The rules.
 const (
-	CancelsDetached      Rule = "the leader cancels an attempt that stays detached"
-	InheritsDetached     Rule = "an inherited attempt starts detached"
+	CancelsDetached      Rule = "the leader cancels an attempt that stays detached" // R13
+	InheritsDetached     Rule = "an inherited attempt starts detached"              // R13
 	DeposedFailsCalls    Rule = "a deposed leader fails its calls before it applies later entries"
-	TakesBackUndelivered Rule = "the leader takes back what it granted to a detached attempt"
-	SparesEarlierTerms   Rule = "the leader never takes back a grant of an earlier term"
+	TakesBackUndelivered Rule = "the leader takes back what it granted to a detached attempt" // R13
+	SparesEarlierTerms   Rule = "the leader never takes back a grant of an earlier term"      // R13
 	WaitOverKeepsGrant   Rule = "the end of a wait takes no grant back"
-	CancelNamesSend      Rule = "a Cancel has no effect after a later send"
-	ReplayClaimsKey      Rule = "a retry that gets the grant of its key protects it from a Cancel"
-	SparesSharedGrant    Rule = "the grant of a key stays if one of its attempts was attached"
-	CancelNamesIndex     Rule = "the Cancel of a keyed grant names the record of its key"
+	CancelNamesSend      Rule = "a Cancel has no effect after a later send"                        // R27
+	ReplayClaimsKey      Rule = "a retry that gets the grant of its key protects it from a Cancel" // R13
+	SparesSharedGrant    Rule = "the grant of a key stays if one of its attempts was attached"     // R13
+	CancelNamesIndex     Rule = "the Cancel of a keyed grant names the record of its key"          // R13
 	CancelDeletesKey     Rule = "a Cancel deletes the key of the grant that it takes back"
 	RepeatProtectsHolder Rule = "a request that finds the lock held by its lease protects it from the Cancels of others"
 	NodeCancelsUnkeyed   Rule = "the serving node cancels an unkeyed attempt whose client has left"
-	NodeCancelsKey       Rule = "the serving node takes back a keyed grant that it cannot confirm"
-	NodeSparesSharedKey  Rule = "it does so only if no other attempt with the key was attached"
+	NodeCancelsKey       Rule = "the serving node takes back a keyed grant that it cannot confirm" // R13
+	NodeSparesSharedKey  Rule = "it does so only if no other attempt with the key was attached"    // R13
 	WithdrawalCancels    Rule = "a withdrawal cancels the attempts of its key and takes back their grant"
 	WithdrawalVoids      Rule = "a withdrawal voids its key"
 	WithdrawalSpares     Rule = "a withdrawal keeps a lock on which another request relies"
