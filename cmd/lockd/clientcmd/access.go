@@ -38,7 +38,7 @@ func accessCommand() *cobra.Command {
 	c.bindFlags(f)
 	f.StringVar(&c.dataDir, "data-dir", "",
 		"data `directory` of a node on this machine, to use its admin socket instead of a token; default for "+
-			"recover and enable: LOCKD_DATA_DIR, else ./lockd-data")
+			"recover and enable: LOCKD_DATA_DIR, else ./lockd-data, else /var/lib/lockd")
 	f.DurationVar(&c.ttl, "ttl", 0, "token, invite, recover, enable: `time` until it expires; default: 2160h for a token, 1h for an invitation")
 	f.IntVar(&c.uses, "uses", 1, "invite: `number` of nodes that can join with the invitation")
 	cli.RefuseZero(f, "ttl", "give a time such as 24h, or leave the flag out for the default")

@@ -8,7 +8,6 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/cmd/lockd/datadir"
 )
 
 // sharedAccessFlags are the flags that all verbs of lockd access accept, although only some use them. refusedBy has the
@@ -90,7 +89,7 @@ func (c *accessCall) findLocalNode(line *cli.Call) error {
 				return err
 			}
 		}
-		c.dataDir = datadir.Find()
+		c.dataDir = findDataDir()
 	}
 	line.WarnUnused(usesAdminSocket, nodeFlags...)
 	return nil

@@ -163,11 +163,12 @@ func (o *nodeOptions) useLocalNode() {
 	if slices.ContainsFunc(o.addrs, isElsewhere) {
 		return
 	}
+	dir := localDataDir(o.addrs)
 	// A node prefers a token to a certificate, so the admin token would replace the caller that the user has named.
 	if !o.hasToken() && o.credentials.ClientCertFile == "" {
-		o.credentials.AccessTokenFile = localNodeFile(datadir.AdminToken)
+		o.credentials.AccessTokenFile = localNodeFile(dir, datadir.AdminToken)
 	}
-	authorities := localNodeFile(datadir.Authorities)
+	authorities := localNodeFile(dir, datadir.Authorities)
 	if authorities == "" || o.credentials.CACertFile != "" {
 		return
 	}
@@ -190,8 +191,8 @@ func isElsewhere(addr string) bool {
 
 // localNodeFile returns the path of a file in the data directory of a node on this machine, if
 // this user can read it, else "".
-func localNodeFile(name string) string {
-	path, err := filepath.Abs(filepath.Join(datadir.Find(), name))
+func localNodeFile(dir, name string) string {
+	path, err := filepath.Abs(filepath.Join(dir, name))
 	if err != nil {
 		return ""
 	}

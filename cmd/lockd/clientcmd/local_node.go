@@ -1,0 +1,36 @@
+package clientcmd
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+
+	"lockd/cmd/lockd/datadir"
+)
+
+// packageDataDir is the data directory in the configuration file of the Debian package. Tests replace it.
+var packageDataDir = "/var/lib/lockd"
+
+// findDataDir returns the data directory of the node on this machine: the one that lockd serve would use here, or the
+// package's if the user has neither named nor created one.
+func findDataDir() string {
+	dir := datadir.Find()
+	if os.Getenv("LOCKD_DATA_DIR") == "" && isMissing(dir) && !isMissing(packageDataDir) {
+		return packageDataDir
+	}
+	return dir
+}
+
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// localDataDir returns the data directory that has the credentials for loopback addresses. The package's counts only
+// for the default address: another port may be a tunnel or another user's program, which must not get the admin token.
+func localDataDir(addrs []string) string {
+	if len(addrs) == 1 && addrs[0] == defaultAddr {
+		return findDataDir()
+	}
+	return datadir.Find()
+}
