@@ -33,6 +33,7 @@ package() { # binary, architecture
   install -Dm644 "$work/zsh" "$root/usr/share/zsh/vendor-completions/_lockd"
   install -Dm644 "$work/fish" "$root/usr/share/fish/vendor_completions.d/lockd.fish"
   install -Dm644 "$work/changelog.gz" "$root/usr/share/doc/lockd/changelog.gz"
+  install -Dm644 -t "$root/usr/share/lockd" deploy/lockd.rules.yml
   install -Dm644 -t "$root/lib/systemd/system" deploy/lockd.service
   install -Dm644 deploy/debian/sysusers.conf "$root/usr/lib/sysusers.d/lockd.conf"
   install -Dm640 -t "$root/etc/lockd" deploy/debian/lockd.yaml

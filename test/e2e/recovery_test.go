@@ -23,7 +23,13 @@ func TestRecoveryPage(t *testing.T) {
 	lost := []*proc.Node{c.Node(lostNames[0]), c.Node(lostNames[1])}
 	survivors := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *proc.Node) bool { return slices.Contains(lost, n) })
 	shell := newLocalNodes(t, []int{8091},
-		"reset 2 --lost n2,n3", "reset $group --lost "+strings.Join(lostNames, ","), "data/n1", survivors[0].DataDir)
+		"reset 2 --lost n2,n3", "reset $group --lost "+strings.Join(lostNames, ","),
+		// test/packaging runs the restores with systemd.
+		"systemctl stop lockd\nmv /var/lib/lockd /var/lib/lockd.old\n", "",
+		"/var/lib/lockd.old", survivors[0].DataDir,
+		"--config /etc/lockd/lockd.yaml", "--data-dir data/new1 --name new1",
+		"systemctl enable --now lockd",
+		"lockd serve --name new1 --data-dir data/new1 --listen ${address[8091]} --peer-listen ${address[7091]} &")
 	shell.Script("export LOCKD_ADDR=" + survivors[0].URL)
 
 	grant := proc.PostJSON(survivors[0].URL, acquirePath("jobs", "nightly"), m{"ttl": "10m"}).RequireStatus(t, 200)

@@ -7,10 +7,13 @@ package packaging
 import (
 	"crypto/sha256"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -23,12 +26,16 @@ import (
 // patience only guards against hanging.
 const patience = 2 * time.Minute
 
+var containerCount atomic.Int64
+
 // container is a running Debian without a network to the outside.
 type container struct {
 	t testing.TB
 	// firstProcess is the process id of its systemd, as seen from outside.
 	firstProcess string
 	architecture string
+	// root is its root directory, as seen from outside.
+	root string
 }
 
 func runOutside(t testing.TB, name string, args ...string) string {
@@ -38,6 +45,12 @@ func runOutside(t testing.TB, name string, args ...string) string {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
 	return strings.TrimSpace(string(out))
+}
+
+// archive keeps the containers of one run from each making their own.
+var archive struct {
+	sync.Mutex
+	isNew bool
 }
 
 // debianArchive returns the path of a tar file with a minimal Debian. It stays in the user's cache directory, because
@@ -53,9 +66,12 @@ func debianArchive(t testing.TB) string {
 	}
 	key := sha256.Sum256([]byte(strings.Join(args, " ")))
 	path := filepath.Join(cache, "lockd-test", fmt.Sprintf("debian-%x.tar", key[:8]))
-	if _, err := os.Stat(path); err == nil && !soak.Enabled() {
+	archive.Lock()
+	defer archive.Unlock()
+	if _, err := os.Stat(path); err == nil && (!soak.Enabled() || archive.isNew) {
 		return path
 	}
+	archive.isNew = true
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -68,37 +84,72 @@ func debianArchive(t testing.TB) string {
 	return path
 }
 
+// release is the directory that has dist, with a release for this machine. All tests share it.
+var release struct {
+	dir     string
+	once    sync.Once
+	isBuilt bool
+}
+
+func TestMain(m *testing.M) {
+	var err error
+	if release.dir, err = os.MkdirTemp("", "lockd-release-"); err != nil {
+		log.Fatal(err)
+	}
+	m.Run()
+	if err := os.RemoveAll(release.dir); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// buildRelease returns the directory with the release, which the first call builds.
+func buildRelease(t testing.TB, architecture string) string {
+	t.Helper()
+	dist := filepath.Join(release.dir, "dist")
+	release.once.Do(func() {
+		build := manual.Blocks(t, "docs/install.md", "Build")[0].Text()
+		build = strings.NewReplacer(" dist ", " "+dist+" ", "amd64", architecture).Replace(build)
+		if !soak.Enabled() {
+			build = "export DPKG_DEB_COMPRESSOR_TYPE=none; " + build // xz takes longer than the rest of the test
+		}
+		runOutside(t, "bash", "-ec", "cd ../..; "+build)
+		release.isBuilt = true
+	})
+	if !release.isBuilt {
+		t.Fatal("the release could not be built; another test has the error")
+	}
+	return dist
+}
+
 // bootDebian starts a container that has a release for this machine in /src/dist, and deploy in /src/deploy.
 func bootDebian(t testing.TB) *container {
 	t.Helper()
 	dir := t.TempDir()
-	root := filepath.Join(dir, "root")
+	root := filepath.Join(dir, fmt.Sprint("lockd-", os.Getpid(), "-", containerCount.Add(1))) // names the machine
 	source := filepath.Join(root, "src")
 	architecture := runOutside(t, "dpkg", "--print-architecture")
 	if err := os.MkdirAll(source, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	runOutside(t, "tar", "--extract", "--numeric-owner", "--file", debianArchive(t), "--directory", root)
-	if !soak.Enabled() {
-		t.Setenv("DPKG_DEB_COMPRESSOR_TYPE", "none") // xz takes longer than the rest of the test
-	}
-	build := manual.Blocks(t, "docs/install.md", "Build")[0].Text()
-	build = strings.NewReplacer(" dist ", " "+source+"/dist ", "amd64", architecture).Replace(build)
-	runOutside(t, "bash", "-ec", "cd ../..; "+build)
-	runOutside(t, "cp", "--recursive", "../../deploy", source)
+	runOutside(t, "cp", "--recursive", "../../deploy", buildRelease(t, architecture), source)
 
 	console, err := os.Create(filepath.Join(dir, "console"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer console.Close()
-	cmd := exec.Command("systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--private-network", "--directory", root, "--boot")
+	options := []string{"--quiet", "--register=no", "--keep-unit", "--private-network", "--directory", root}
+	// Containers that share a cgroup would stop each other's units, and mistake each other's processes for their own.
+	const script = `for procs in $CGROUPS; do echo $$ >"$procs/cgroup.procs"; done; exec systemd-nspawn "$@" --boot`
+	cmd := exec.Command("sh", append([]string{"-ec", script, "sh"}, options...)...)
+	cmd.Env = append(os.Environ(), "CGROUPS="+strings.Join(newCgroups(t), " "))
 	cmd.Stdout, cmd.Stderr = console, console
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	c := &container{t: t, architecture: architecture}
+	c := &container{t: t, architecture: architecture, root: root}
 	t.Cleanup(func() {
 		if t.Failed() {
 			lines, err := os.ReadFile(console.Name())
@@ -124,7 +175,9 @@ func bootDebian(t testing.TB) *container {
 }
 
 func (c *container) command(args ...string) *exec.Cmd {
-	return exec.Command("nsenter", append([]string{"--target", c.firstProcess, "--all"}, args...)...)
+	cmd := exec.Command("nsenter", append([]string{"--target", c.firstProcess, "--all"}, args...)...)
+	cmd.Env = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	return cmd
 }
 
 // run runs a command in the container and returns its output. The test fails if the command does.
@@ -195,6 +248,7 @@ func checkRestartPolicy(c *container) {
 }
 
 func TestDebianPackage(t *testing.T) {
+	t.Parallel()
 	const lock = "/v1/namespaces/jobs/locks/nightly"
 	debian := manual.Blocks(t, "docs/install.md", "Debian and Ubuntu")
 	install, start := debian[0], debian[1]
@@ -252,7 +306,7 @@ func TestDebianPackage(t *testing.T) {
 	c.run("sh", "-c", "echo 'secure: true' >>/etc/lockd/lockd.yaml")
 	c.run("systemctl", "start", "lockd")
 	c.awaitReady("https://127.0.0.1:8080")
-	c.run("lockd", "access", "recover", "--data-dir", "/var/lib/lockd")
+	c.run("lockd", "access", "recover")
 	c.run("systemctl", "restart", "lockd")
 
 	c.run("dpkg", "--purge", "lockd")

@@ -1,0 +1,17 @@
+package lease
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"lockd/internal/testing/manual"
+)
+
+// The manual's table of capacities is computed from this sentence.
+func TestManualHasTheSizeOfALock(t *testing.T) {
+	want := fmt.Sprintf("A lock with a lease of its own counts %d bytes", leaseBytes+lockEntryBytes)
+	if !strings.Contains(manual.Read(t, "docs/reference-operations.md"), want) {
+		t.Errorf("docs/reference-operations.md does not say: %s", want)
+	}
+}

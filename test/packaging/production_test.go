@@ -1,0 +1,270 @@
+//go:build systemd
+
+package packaging
+
+import (
+	"encoding/json"
+	"net/url"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"lockd/api"
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+)
+
+var invitationText = regexp.MustCompile(`lockdj_\S+`)
+
+// enter runs a block in root's home directory, and returns its output. replacements are pairs of the page's text and
+// what the page tells the reader to put in its place.
+func (c *container) enter(b *manual.Block, replacements ...string) string {
+	c.t.Helper()
+	text := strings.NewReplacer(replacements...).Replace(b.Text())
+	return c.run("timeout", "120", "bash", "-ec", "cd; "+strings.ReplaceAll(text, "amd64", c.architecture))
+}
+
+// copyTo copies a directory in root's home directory to a directory of another container.
+func (c *container) copyTo(other *container, name, destination string) {
+	c.t.Helper()
+	other.run("mkdir", "-p", destination)
+	runOutside(c.t, "cp", "--archive", filepath.Join(c.root, "root", name), filepath.Join(other.root, destination))
+}
+
+// runAsCron runs the command of a crontab line as cron does: with sh, in the home directory, with a bare environment.
+func (c *container) runAsCron(line string) string {
+	c.t.Helper()
+	const scheduleFields = 5
+	command := strings.SplitN(line, " ", scheduleFields+1)[scheduleFields]
+	if strings.Count(command, "%") != strings.Count(command, `\%`) {
+		c.t.Fatalf("cron turns %% into a newline: %s", line)
+	}
+	command = strings.ReplaceAll(command, `\%`, "%")
+	return c.run("env", "-i", "--chdir=/root", "HOME=/root", "PATH=/usr/bin:/bin", "/bin/sh", "-c", command)
+}
+
+// awaitMembers waits until the cluster has exactly these nodes, all active, and a leader for each group.
+func (c *container) awaitMembers(names ...string) {
+	c.t.Helper()
+	proc.Eventually(c.t, patience, "the cluster has "+strings.Join(names, ", "), func() bool {
+		status, err := c.command("lockd", "cluster", "status", "--output", "json").Output()
+		var view api.Cluster
+		if err != nil || json.Unmarshal(status, &view) != nil {
+			return false
+		}
+		isActive := func(node api.Node, name string) bool { return node.Name == name && node.State == "active" }
+		slices.SortFunc(view.Nodes, func(a, b api.Node) int { return strings.Compare(a.Name, b.Name) })
+		return slices.EqualFunc(view.Nodes, names, isActive) &&
+			!slices.ContainsFunc(view.Groups, func(g api.Group) bool { return g.Leader == "" })
+	})
+}
+
+// longLock is acquired in the new cluster, and must survive every change and restore.
+const longLock = "lab/device"
+
+func (c *container) requireLockIsHeld() {
+	c.t.Helper()
+	status := c.run("lockd", "status", longLock, "--output", "json")
+	var lock struct{ Held bool }
+	if err := json.Unmarshal([]byte(status), &lock); err != nil || !lock.Held {
+		c.t.Errorf("%s is not held: %v\n%s", longLock, err, status)
+	}
+}
+
+// site has the machines of the manual. The job hosts also serve as the other machines that the pages need: for
+// Prometheus, for backups, and as new nodes.
+type site struct {
+	t                        *testing.T
+	n1, n2, n3, host1, host2 *container
+	// cronJob is the line in the job hosts' crontab.
+	cronJob string
+	// firstNode configures and starts n1.
+	firstNode *manual.Block
+}
+
+// A reader follows docs/getting-started.md from top to bottom, and then operates and restores that cluster.
+func TestFromGettingStartedToRecovery(t *testing.T) {
+	t.Parallel()
+	machines := bootNetwork(t, 5)
+	s := &site{t: t, n1: machines[0], n2: machines[1], n3: machines[2], host1: machines[3], host2: machines[4]}
+	installation := manual.Blocks(t, "docs/getting-started.md", "1. Install lockd")
+	if build := manual.Blocks(t, "docs/install.md", "Build")[0].Text(); installation[0].Text() != build {
+		t.Errorf("the page does not build the package as bootDebian has: %s", build)
+	}
+	for _, c := range machines {
+		c.run("sh", "-c", "cp /src/dist/*.deb /root")
+		c.enter(installation[1])
+	}
+	s.startCluster()
+	s.n1.run("lockd", "acquire", "--ttl", "1h", longLock)
+	s.scheduleJob()
+	s.monitorAndBackUp()
+	s.growAndShrink()
+	s.replaceNodes()
+	s.n2.requireLockIsHeld()
+	s.restore()
+}
+
+func (s *site) startCluster() {
+	s.firstNode = manual.Blocks(s.t, "docs/getting-started.md", "2. Start the first node")[0]
+	s.n1.enter(s.firstNode)
+	b := manual.Blocks(s.t, "docs/getting-started.md", "3. Add the other nodes")
+	invite, join, status := b[0], b[1], b[2]
+	invitation := invitationText.FindString(s.n1.enter(invite))
+	s.n2.enter(join, "lockdj_…", invitation)
+	s.n3.enter(join, "lockdj_…", invitation, "n2", "n3", "10.0.0.2", "10.0.0.3")
+	proc.Eventually(s.t, patience, "the cluster tolerates a failure", func() bool {
+		return strings.Contains(s.n1.enter(status), "tolerates the failure of 1 node")
+	})
+
+	// The used invitation in the file does not keep a node from restarting.
+	s.n2.run("systemctl", "restart", "lockd")
+	s.n2.awaitReady("https://127.0.0.1:8080")
+	if state := s.n2.run("systemctl", "is-enabled", "lockd"); state != "enabled" {
+		s.t.Error("the node would not start after a reboot:", state)
+	}
+}
+
+func (s *site) scheduleJob() {
+	s.n1.enter(manual.Blocks(s.t, "docs/getting-started.md", "4. Create a token for the job")[0])
+	b := manual.Blocks(s.t, "docs/getting-started.md", "5. Schedule the job")
+	s.cronJob = b[1].Text()
+	for _, host := range []*container{s.host1, s.host2} {
+		s.n1.copyTo(host, "lockd-client", "/root")
+		if output := host.enter(b[0]); output != "this host has the lock" {
+			s.t.Errorf("the trial prints %q", output)
+		}
+		host.run("sh", "-c", `printf '#!/bin/sh\necho reported\n' >/usr/local/bin/report; chmod +x /usr/local/bin/report`)
+	}
+	refusal := s.host1.run("sh", "-c", ". ~/lockd-client/env; ! lockd run jobs/other -- true")
+	if !strings.Contains(refusal, "lock:jobs/other") {
+		s.t.Errorf("another lock is not refused for its missing rule: %s", refusal)
+	}
+	if output := s.host1.runAsCron(s.cronJob); output != "reported" {
+		s.t.Errorf("the first host did not run the job: %q", output)
+	}
+	s.requireJobIsSkipped()
+}
+
+// requireJobIsSkipped checks that the job host reaches the cluster, and that the first run still keeps the job out.
+func (s *site) requireJobIsSkipped() {
+	s.t.Helper()
+	if output := s.host2.runAsCron(s.cronJob); output != "" {
+		s.t.Errorf("the second host ran the job, or makes cron send mail: %q", output)
+	}
+}
+
+func (s *site) monitorAndBackUp() {
+	b := manual.Blocks(s.t, "docs/getting-started.md", "6. Monitor the cluster")
+	s.n1.enter(b[0])
+	s.n1.copyTo(s.host1, "lockd-metrics", "/etc/prometheus")
+	// This machine's Prometheus runs in the container's network, and reads the container's files.
+	configuration := strings.NewReplacer("/usr/share", s.host1.root+"/usr/share", "15s", "1s").Replace(b[1].Text())
+	s.host1.run("sh", "-c", `printf %s "$0" >/etc/prometheus/prometheus.yml`, configuration)
+	inNetwork := func(args ...string) *exec.Cmd {
+		return exec.Command("nsenter", append([]string{"--target", s.host1.firstProcess, "--net"}, args...)...)
+	}
+	startProcess(s.t, inNetwork("prometheus", "--config.file", s.host1.root+"/etc/prometheus/prometheus.yml",
+		"--storage.tsdb.path", s.t.TempDir(), "--log.level", "error"))
+	await := func(query string) {
+		proc.Eventually(s.t, patience, "Prometheus has "+query, func() bool {
+			response, err := inNetwork("curl", "http://127.0.0.1:9090/api/v1/query?query="+url.QueryEscape(query)).Output()
+			return err == nil && strings.Contains(string(response), `"value"`)
+		})
+	}
+	const noBackup = `ALERTS{alertname="LockdNoBackup"}`
+	await(`sum(up{job="lockd"}) == 3 and count(lockd_node_info) == 3`)
+	await(noBackup)
+
+	b = manual.Blocks(s.t, "docs/getting-started.md", "7. Schedule a backup")
+	s.n1.enter(b[0])
+	s.n1.copyTo(s.host1, "lockd-backup", "/root")
+	s.host1.run("sh", "-c", "cd ~/lockd-backup; touch -d '40 days ago' old.zip token; touch -d '1 day ago' recent.zip")
+	s.host1.enter(b[1])
+	s.host1.run("sh", "-ec", "cd ~/lockd-backup; test ! -e old.zip; rm recent.zip; mv *.zip ../first.zip")
+	if output := s.host1.runAsCron(b[2].Text()); output != "" {
+		s.t.Errorf("the backup makes cron send mail: %q", output)
+	}
+	await("absent(" + noBackup + ")")
+}
+
+func (s *site) growAndShrink() {
+	status := manual.Blocks(s.t, "docs/operations.md", "Run a command")[0]
+	s.n2.enter(status)
+	b := manual.Blocks(s.t, "docs/operations.md", "Grow and shrink")
+	invite, join, groups, remove := b[0], b[1], b[2], b[3]
+	n4 := s.host1
+	n4.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
+	s.n2.awaitMembers("n1", "n2", "n3", "n4")
+	s.n2.enter(groups)
+	s.n2.enter(remove)
+	s.n2.awaitMembers("n1", "n2", "n3")
+	proc.Eventually(s.t, patience, "the removed node has stopped, and systemd leaves it so", func() bool {
+		return n4.run("systemctl", "show", "--value", "--property=SubState", "lockd") == "dead"
+	})
+	n4.run("dpkg", "--purge", "lockd")
+	n4.run("sh", "-c", "dpkg --install ~/*.deb")
+	s.n2.enter(manual.Blocks(s.t, "docs/operations.md", "Drain a node")[0])
+	s.requireJobIsSkipped()
+}
+
+// crash kills the node, and loses its data.
+func (c *container) crash() {
+	c.t.Helper()
+	c.run("systemctl", "kill", "--signal=KILL", "lockd")
+	c.run("dpkg", "--purge", "lockd")
+	c.run("sh", "-c", "dpkg --install ~/*.deb")
+}
+
+func (s *site) replaceNodes() {
+	add := manual.Parse("docs/operations.md", manual.Read(s.t, "docs/operations.md"))
+	add = slices.DeleteFunc(add, func(b *manual.Block) bool { return !b.IsUnder("Add a node") })
+	invite, join := add[0], add[1]
+	b := manual.Blocks(s.t, "docs/operations.md", "Replace a node")
+
+	s.n1.crash()
+	s.requireJobIsSkipped()
+	s.host1.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
+	s.n2.awaitMembers("n1", "n2", "n3", "n4")
+	if output := s.n2.enter(b[0]); !strings.Contains(output, "tolerates the failure of 1 node") {
+		s.t.Errorf("after the replacement:\n%s", output)
+	}
+	s.n2.awaitMembers("n2", "n3", "n4")
+	s.requireJobIsSkipped()
+
+	// n3 loses its disk, and returns with the same name and address.
+	s.n3.crash()
+	s.n2.enter(b[1])
+	invitation := invitationText.FindString(s.n2.enter(invite, "n4", "n3"))
+	s.n3.enter(join, "lockdj_…", invitation, "n4", "n3", "10.0.0.4", "10.0.0.3")
+	s.n2.awaitMembers("n2", "n3", "n4")
+	s.requireJobIsSkipped()
+}
+
+// restore restores the scheduled backup on n1, and then n1's data directory.
+func (s *site) restore() {
+	for _, c := range []*container{s.n2, s.n3, s.host1} {
+		c.run("systemctl", "stop", "lockd")
+	}
+	configuration, _, _ := strings.Cut(s.firstNode.Text(), "systemctl")
+	s.n1.run("bash", "-ec", configuration)
+	s.host1.run("sh", "-c", "mv ~/lockd-backup/*.zip ~/lockd.zip")
+	s.host1.copyTo(s.n1, "lockd.zip", "/root")
+	var restores int
+	for _, b := range manual.Parse("docs/recovery.md", manual.Read(s.t, "docs/recovery.md")) {
+		if !strings.Contains(b.Text(), "lockd restore") {
+			continue
+		}
+		restores++
+		s.n1.enter(b)
+		s.n1.run("lockd", "access", "recover")
+		s.n1.awaitMembers("n1")
+		s.n1.requireLockIsHeld()
+	}
+	if restores != 2 {
+		s.t.Errorf("the page has %d restores, want one from a backup and one from a directory", restores)
+	}
+}
