@@ -77,7 +77,6 @@ func (c *container) requireLockIsHeld() {
 // site has the machines of the manual. The job hosts also serve as the other machines that the pages need: for
 // Prometheus, for backups, and as new nodes.
 type site struct {
-	t                        *testing.T
 	n1, n2, n3, host1, host2 *container
 	// cronJob is the line in the job hosts' crontab.
 	cronJob string
@@ -89,7 +88,7 @@ type site struct {
 func TestFromGettingStartedToRecovery(t *testing.T) {
 	t.Parallel()
 	machines := bootNetwork(t, 5)
-	s := &site{t: t, n1: machines[0], n2: machines[1], n3: machines[2], host1: machines[3], host2: machines[4]}
+	s := &site{n1: machines[0], n2: machines[1], n3: machines[2], host1: machines[3], host2: machines[4]}
 	installation := manual.Blocks(t, "docs/getting-started.md", "1. Install lockd")
 	if build := manual.Blocks(t, "docs/install.md", "Build")[0].Text(); installation[0].Text() != build {
 		t.Errorf("the page does not build the package as bootDebian has: %s", build)
@@ -98,25 +97,25 @@ func TestFromGettingStartedToRecovery(t *testing.T) {
 		c.run("sh", "-c", "cp /src/dist/*.deb /root")
 		c.enter(installation[1])
 	}
-	s.startCluster()
+	s.startCluster(t)
 	s.n1.run("lockd", "acquire", "--ttl", "1h", longLock)
-	s.scheduleJob()
-	s.monitorAndBackUp()
-	s.growAndShrink()
-	s.replaceNodes()
+	s.scheduleJob(t)
+	s.monitorAndBackUp(t)
+	s.growAndShrink(t)
+	s.replaceNodes(t)
 	s.n2.requireLockIsHeld()
-	s.restore()
+	s.restore(t)
 }
 
-func (s *site) startCluster() {
-	s.firstNode = manual.Blocks(s.t, "docs/getting-started.md", "2. Start the first node")[0]
+func (s *site) startCluster(t *testing.T) {
+	s.firstNode = manual.Blocks(t, "docs/getting-started.md", "2. Start the first node")[0]
 	s.n1.enter(s.firstNode)
-	b := manual.Blocks(s.t, "docs/getting-started.md", "3. Add the other nodes")
+	b := manual.Blocks(t, "docs/getting-started.md", "3. Add the other nodes")
 	invite, join, status := b[0], b[1], b[2]
 	invitation := invitationText.FindString(s.n1.enter(invite))
 	s.n2.enter(join, "lockdj_…", invitation)
 	s.n3.enter(join, "lockdj_…", invitation, "n2", "n3", "10.0.0.2", "10.0.0.3")
-	proc.Eventually(s.t, patience, "the cluster tolerates a failure", func() bool {
+	proc.Eventually(t, patience, "the cluster tolerates a failure", func() bool {
 		return strings.Contains(s.n1.enter(status), "tolerates the failure of 1 node")
 	})
 
@@ -124,41 +123,41 @@ func (s *site) startCluster() {
 	s.n2.run("systemctl", "restart", "lockd")
 	s.n2.awaitReady("https://127.0.0.1:8080")
 	if state := s.n2.run("systemctl", "is-enabled", "lockd"); state != "enabled" {
-		s.t.Error("the node would not start after a reboot:", state)
+		t.Error("the node would not start after a reboot:", state)
 	}
 }
 
-func (s *site) scheduleJob() {
-	s.n1.enter(manual.Blocks(s.t, "docs/getting-started.md", "4. Create a token for the job")[0])
-	b := manual.Blocks(s.t, "docs/getting-started.md", "5. Schedule the job")
+func (s *site) scheduleJob(t *testing.T) {
+	s.n1.enter(manual.Blocks(t, "docs/getting-started.md", "4. Create a token for the job")[0])
+	b := manual.Blocks(t, "docs/getting-started.md", "5. Schedule the job")
 	s.cronJob = b[1].Text()
 	for _, host := range []*container{s.host1, s.host2} {
 		s.n1.copyTo(host, "lockd-client", "/root")
 		if output := host.enter(b[0]); output != "this host has the lock" {
-			s.t.Errorf("the trial prints %q", output)
+			t.Errorf("the trial prints %q", output)
 		}
 		host.run("sh", "-c", `printf '#!/bin/sh\necho reported\n' >/usr/local/bin/report; chmod +x /usr/local/bin/report`)
 	}
 	refusal := s.host1.run("sh", "-c", ". ~/lockd-client/env; ! lockd run jobs/other -- true")
 	if !strings.Contains(refusal, "lock:jobs/other") {
-		s.t.Errorf("another lock is not refused for its missing rule: %s", refusal)
+		t.Errorf("another lock is not refused for its missing rule: %s", refusal)
 	}
 	if output := s.host1.runAsCron(s.cronJob); output != "reported" {
-		s.t.Errorf("the first host did not run the job: %q", output)
+		t.Errorf("the first host did not run the job: %q", output)
 	}
-	s.requireJobIsSkipped()
+	s.requireJobIsSkipped(t)
 }
 
 // requireJobIsSkipped checks that the job host reaches the cluster, and that the first run still keeps the job out.
-func (s *site) requireJobIsSkipped() {
-	s.t.Helper()
+func (s *site) requireJobIsSkipped(t *testing.T) {
+	t.Helper()
 	if output := s.host2.runAsCron(s.cronJob); output != "" {
-		s.t.Errorf("the second host ran the job, or makes cron send mail: %q", output)
+		t.Errorf("the second host ran the job, or makes cron send mail: %q", output)
 	}
 }
 
-func (s *site) monitorAndBackUp() {
-	b := manual.Blocks(s.t, "docs/getting-started.md", "6. Monitor the cluster")
+func (s *site) monitorAndBackUp(t *testing.T) {
+	b := manual.Blocks(t, "docs/getting-started.md", "6. Monitor the cluster")
 	s.n1.enter(b[0])
 	s.n1.copyTo(s.host1, "lockd-metrics", "/etc/prometheus")
 	// This machine's Prometheus runs in the container's network, and reads the container's files.
@@ -167,10 +166,10 @@ func (s *site) monitorAndBackUp() {
 	inNetwork := func(args ...string) *exec.Cmd {
 		return exec.Command("nsenter", append([]string{"--target", s.host1.firstProcess, "--net"}, args...)...)
 	}
-	startProcess(s.t, inNetwork("prometheus", "--config.file", s.host1.root+"/etc/prometheus/prometheus.yml",
-		"--storage.tsdb.path", s.t.TempDir(), "--log.level", "error"))
+	startProcess(t, inNetwork("prometheus", "--config.file", s.host1.root+"/etc/prometheus/prometheus.yml",
+		"--storage.tsdb.path", t.TempDir(), "--log.level", "error"))
 	await := func(query string) {
-		proc.Eventually(s.t, patience, "Prometheus has "+query, func() bool {
+		proc.Eventually(t, patience, "Prometheus has "+query, func() bool {
 			response, err := inNetwork("curl", "http://127.0.0.1:9090/api/v1/query?query="+url.QueryEscape(query)).Output()
 			return err == nil && strings.Contains(string(response), `"value"`)
 		})
@@ -179,22 +178,22 @@ func (s *site) monitorAndBackUp() {
 	await(`sum(up{job="lockd"}) == 3 and count(lockd_node_info) == 3`)
 	await(noBackup)
 
-	b = manual.Blocks(s.t, "docs/getting-started.md", "7. Schedule a backup")
+	b = manual.Blocks(t, "docs/getting-started.md", "7. Schedule a backup")
 	s.n1.enter(b[0])
 	s.n1.copyTo(s.host1, "lockd-backup", "/root")
 	s.host1.run("sh", "-c", "cd ~/lockd-backup; touch -d '40 days ago' old.zip token; touch -d '1 day ago' recent.zip")
 	s.host1.enter(b[1])
 	s.host1.run("sh", "-ec", "cd ~/lockd-backup; test ! -e old.zip; rm recent.zip; mv *.zip ../first.zip")
 	if output := s.host1.runAsCron(b[2].Text()); output != "" {
-		s.t.Errorf("the backup makes cron send mail: %q", output)
+		t.Errorf("the backup makes cron send mail: %q", output)
 	}
 	await("absent(" + noBackup + ")")
 }
 
-func (s *site) growAndShrink() {
-	status := manual.Blocks(s.t, "docs/operations.md", "Run a command")[0]
+func (s *site) growAndShrink(t *testing.T) {
+	status := manual.Blocks(t, "docs/operations.md", "Run a command")[0]
 	s.n2.enter(status)
-	b := manual.Blocks(s.t, "docs/operations.md", "Grow and shrink")
+	b := manual.Blocks(t, "docs/operations.md", "Grow and shrink")
 	invite, join, groups, remove := b[0], b[1], b[2], b[3]
 	n4 := s.host1
 	n4.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
@@ -202,13 +201,13 @@ func (s *site) growAndShrink() {
 	s.n2.enter(groups)
 	s.n2.enter(remove)
 	s.n2.awaitMembers("n1", "n2", "n3")
-	proc.Eventually(s.t, patience, "the removed node has stopped, and systemd leaves it so", func() bool {
+	proc.Eventually(t, patience, "the removed node has stopped, and systemd leaves it so", func() bool {
 		return n4.run("systemctl", "show", "--value", "--property=SubState", "lockd") == "dead"
 	})
 	n4.run("dpkg", "--purge", "lockd")
 	n4.run("sh", "-c", "dpkg --install ~/*.deb")
-	s.n2.enter(manual.Blocks(s.t, "docs/operations.md", "Drain a node")[0])
-	s.requireJobIsSkipped()
+	s.n2.enter(manual.Blocks(t, "docs/operations.md", "Drain a node")[0])
+	s.requireJobIsSkipped(t)
 }
 
 // crash kills the node, and loses its data.
@@ -219,21 +218,21 @@ func (c *container) crash() {
 	c.run("sh", "-c", "dpkg --install ~/*.deb")
 }
 
-func (s *site) replaceNodes() {
-	add := manual.Parse("docs/operations.md", manual.Read(s.t, "docs/operations.md"))
+func (s *site) replaceNodes(t *testing.T) {
+	add := manual.Parse("docs/operations.md", manual.Read(t, "docs/operations.md"))
 	add = slices.DeleteFunc(add, func(b *manual.Block) bool { return !b.IsUnder("Add a node") })
 	invite, join := add[0], add[1]
-	b := manual.Blocks(s.t, "docs/operations.md", "Replace a node")
+	b := manual.Blocks(t, "docs/operations.md", "Replace a node")
 
 	s.n1.crash()
-	s.requireJobIsSkipped()
+	s.requireJobIsSkipped(t)
 	s.host1.enter(join, "lockdj_…", invitationText.FindString(s.n2.enter(invite)))
 	s.n2.awaitMembers("n1", "n2", "n3", "n4")
 	if output := s.n2.enter(b[0]); !strings.Contains(output, "tolerates the failure of 1 node") {
-		s.t.Errorf("after the replacement:\n%s", output)
+		t.Errorf("after the replacement:\n%s", output)
 	}
 	s.n2.awaitMembers("n2", "n3", "n4")
-	s.requireJobIsSkipped()
+	s.requireJobIsSkipped(t)
 
 	// n3 loses its disk, and returns with the same name and address.
 	s.n3.crash()
@@ -241,11 +240,11 @@ func (s *site) replaceNodes() {
 	invitation := invitationText.FindString(s.n2.enter(invite, "n4", "n3"))
 	s.n3.enter(join, "lockdj_…", invitation, "n4", "n3", "10.0.0.4", "10.0.0.3")
 	s.n2.awaitMembers("n2", "n3", "n4")
-	s.requireJobIsSkipped()
+	s.requireJobIsSkipped(t)
 }
 
 // restore restores the scheduled backup on n1, and then n1's data directory.
-func (s *site) restore() {
+func (s *site) restore(t *testing.T) {
 	for _, c := range []*container{s.n2, s.n3, s.host1} {
 		c.run("systemctl", "stop", "lockd")
 	}
@@ -254,7 +253,7 @@ func (s *site) restore() {
 	s.host1.run("sh", "-c", "mv ~/lockd-backup/*.zip ~/lockd.zip")
 	s.host1.copyTo(s.n1, "lockd.zip", "/root")
 	var restores int
-	for _, b := range manual.Parse("docs/recovery.md", manual.Read(s.t, "docs/recovery.md")) {
+	for _, b := range manual.Parse("docs/recovery.md", manual.Read(t, "docs/recovery.md")) {
 		if !strings.Contains(b.Text(), "lockd restore") {
 			continue
 		}
@@ -265,6 +264,6 @@ func (s *site) restore() {
 		s.n1.requireLockIsHeld()
 	}
 	if restores != 2 {
-		s.t.Errorf("the page has %d restores, want one from a backup and one from a directory", restores)
+		t.Errorf("the page has %d restores, want one from a backup and one from a directory", restores)
 	}
 }
