@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"lockd/internal/overload"
+	"lockd/internal/private"
 )
 
 const (
@@ -50,7 +51,7 @@ type examination struct {
 }
 
 func newAdmission(sm StateMachine) admission {
-	if m, ok := sm.(overload.Machine); ok {
+	if m, ok := private.As[overload.Machine](sm); ok {
 		return admission{policy: m.OverloadPolicy()}
 	}
 	return admission{}

@@ -122,7 +122,7 @@ func (x *requestContext) replyError(err error) {
 func (x *requestContext) closeIfCutOff(err error) {
 	status := problemFor(err).statusCode
 	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
-		x.server.cfg.Links.CloseIfCutOff(x.clientContext, x.Header())
+		x.server.cfg.linkMonitor.CloseIfCutOff(x.clientContext, x.Header())
 	}
 }
 

@@ -9,13 +9,14 @@ import (
 
 	"pgregory.net/rapid"
 
+	"lockd/internal/groupstats"
 	"lockd/lease/leasepb"
 )
 
 // summarize runs a whole scan, and calls between after every step but the last.
-func summarize(s *State, limit int, between func()) (all []NamespaceSummary) {
-	var scan NamespaceScan
-	for !scan.Continue(s, limit, func(sum NamespaceSummary) { all = append(all, sum) }) {
+func summarize(s *State, limit int, between func()) (all []groupstats.Namespace) {
+	var scan namespaceScan
+	for !scan.advance(s, limit, func(sum groupstats.Namespace) { all = append(all, sum) }) {
 		between()
 	}
 	return all
@@ -67,10 +68,10 @@ func TestNamespaceScanFindsTheOldestHoldAndTheSize(t *testing.T) {
 	}
 	steps := 1
 	got := summarize(s, 50, func() { steps++ })
-	want := NamespaceSummary{
+	want := groupstats.Namespace{
 		Name: "jobs", Leases: 100, Locks: 1001, Bytes: s.Stats().Bytes, OldestLock: "old", OldestGrantUnixMs: 1000,
 	}
-	if !slices.Equal(got, []NamespaceSummary{want}) || steps < 1101/50 {
+	if !slices.Equal(got, []groupstats.Namespace{want}) || steps < 1101/50 {
 		t.Errorf("%+v in %d steps, want %+v", got, steps, want)
 	}
 }
@@ -97,10 +98,10 @@ func BenchmarkNamespaceScan(b *testing.B) {
 			}
 			var steps []time.Duration
 			for b.Loop() {
-				var scan NamespaceScan
+				var scan namespaceScan
 				for isDone := false; !isDone; {
 					began := time.Now()
-					isDone = scan.Continue(s, stepRecords, func(NamespaceSummary) {})
+					isDone = scan.advance(s, stepRecords, func(groupstats.Namespace) {})
 					steps = append(steps, time.Since(began))
 				}
 			}
@@ -116,6 +117,6 @@ func BenchmarkNamespaceScan(b *testing.B) {
 func BenchmarkUsage(b *testing.B) {
 	s := loaded(100, 10)
 	for b.Loop() {
-		s.Usage(1 << 20)
+		s.usage(1 << 20)
 	}
 }

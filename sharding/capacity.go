@@ -7,15 +7,17 @@ import (
 
 	"lockd/api"
 	"lockd/internal/capacity"
+	"lockd/internal/groupstats"
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
-// TableUsage says how full this node's memory budget and the tables of its replicas are. It does not block.
-func (n *Node) TableUsage() (tables []api.TableUsage) {
+// tableUsage says how full this node's memory budget and the tables of its replicas are. It does not block.
+func (n *Node) tableUsage() (tables []api.TableUsage) {
 	for id, shard := range *n.core.shards.Load() {
-		usage := shard.Metrics.LatestUsage.Load()
+		usage := private.Of(shard).LatestUsage()
 		for table, ratio := range map[string]float64{
 			capacity.Locks: usage.Locks, capacity.Keys: usage.Keys, capacity.Lanes: usage.Lanes,
 		} {
@@ -33,16 +35,16 @@ func (n *Node) TableUsage() (tables []api.TableUsage) {
 	return tables
 }
 
-// ReportTables sets the source of the tables that this node reports to the cluster. The default is Node.TableUsage,
+// reportTables sets the source of the tables that this node reports to the cluster. The default is Node.tableUsage,
 // which lacks the tables of the servers for clients. source must not block.
-func (m *ActivityMonitor) ReportTables(source func() []api.TableUsage) {
+func (m *ActivityMonitor) reportTables(source func() []api.TableUsage) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.tables = source
 }
 
 func (c *census) addTo(totals *shardpb.GroupTotals) {
-	message := func(s lease.NamespaceSummary) *shardpb.NamespaceSummary {
+	message := func(s groupstats.Namespace) *shardpb.NamespaceSummary {
 		return &shardpb.NamespaceSummary{
 			Name: s.Name, Leases: int64(s.Leases), Locks: int64(s.Locks), Bytes: s.Bytes,
 			OldestLock: s.OldestLock, OldestGrantUnixMs: s.OldestGrantUnixMs,

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"lockd/consensus"
+	"lockd/internal/groupstats"
+	"lockd/internal/nodemetrics"
+	"lockd/internal/private"
 	"lockd/lease"
-	"lockd/metrics"
 )
 
 // The leader of a group finds its largest namespaces and oldest holds by reading all its leases and locks, every few
@@ -30,8 +32,8 @@ const (
 type census struct {
 	term    uint64       // of the leader that has taken it
 	stats   *lease.Stats // when it began; the pointer changes with every entry
-	largest []lease.NamespaceSummary
-	oldest  []lease.NamespaceSummary
+	largest []groupstats.Namespace
+	oldest  []groupstats.Namespace
 	// oldestGrants has Unix milliseconds by the label of the namespace in metrics, and 0 if nothing is held.
 	oldestGrants map[string]int64
 }
@@ -50,12 +52,12 @@ func newCensus(state *lease.State, labelled []string) *census {
 	return c
 }
 
-func (c *census) add(s lease.NamespaceSummary) {
-	c.largest = addRanked(c.largest, s, func(a, b lease.NamespaceSummary) int { return cmp.Compare(b.Bytes, a.Bytes) })
+func (c *census) add(s groupstats.Namespace) {
+	c.largest = addRanked(c.largest, s, func(a, b groupstats.Namespace) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	if s.OldestGrantUnixMs == 0 {
 		return
 	}
-	c.oldest = addRanked(c.oldest, s, func(a, b lease.NamespaceSummary) int {
+	c.oldest = addRanked(c.oldest, s, func(a, b groupstats.Namespace) int {
 		return cmp.Compare(a.OldestGrantUnixMs, b.OldestGrantUnixMs)
 	})
 	label := s.Name
@@ -105,7 +107,7 @@ func (n *Node) takeCensuses(ctx context.Context) {
 // takeCensus returns nil if the group does not respond, or ctx ends.
 func (n *Node) takeCensus(ctx context.Context, g *consensus.Group) *census {
 	var c *census
-	var scan lease.NamespaceScan
+	var advance func(*lease.State, int, func(groupstats.Namespace)) (isDone bool)
 	for {
 		isDone := make(chan bool, 1)
 		g.PostTask(func(time.Duration) {
@@ -115,9 +117,10 @@ func (n *Node) takeCensus(ctx context.Context, g *consensus.Group) *census {
 				return
 			}
 			if c == nil {
-				c = newCensus(shard.State, n.cfg.MetricsNamespaces)
+				c = newCensus(shard.State, n.cfg.metricsNamespaces)
+				advance = private.Of(shard.State).NewNamespaceScan()
 			}
-			isDone <- scan.Continue(shard.State, censusStepRecords, c.add)
+			isDone <- advance(shard.State, censusStepRecords, c.add)
 		})
 		select {
 		case done := <-isDone:
@@ -145,8 +148,8 @@ func (n *Node) censusOf(group, term uint64) *census {
 	return nil
 }
 
-// HoldSamples returns the oldest holds of the groups that this node leads. A new leader has none for a few seconds.
-func (n *Node) HoldSamples() (samples []metrics.HoldSample) {
+// holdSamples returns the oldest holds of the groups that this node leads. A new leader has none for a few seconds.
+func (n *Node) holdSamples() (samples []nodemetrics.HoldSample) {
 	now := n.core.WallClock()
 	for _, g := range n.sortedGroups() {
 		status := g.Status()
@@ -155,7 +158,7 @@ func (n *Node) HoldSamples() (samples []metrics.HoldSample) {
 			continue
 		}
 		for label, at := range c.oldestGrants {
-			sample := metrics.HoldSample{Group: uint64(g.ID()), Namespace: label, Age: holdAge(now, at)}
+			sample := nodemetrics.HoldSample{Group: uint64(g.ID()), Namespace: label, Age: holdAge(now, at)}
 			samples = append(samples, sample)
 		}
 	}

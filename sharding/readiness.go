@@ -11,6 +11,7 @@ import (
 
 	"lockd/api"
 	"lockd/consensus"
+	"lockd/internal/private"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 	"lockd/sharding/systemgroup"
@@ -79,7 +80,7 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		add(routing.SystemGroup, reason)
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
-	view := n.raftNode.Transport().Links()
+	view := private.Of(n.raftNode.Transport()).LinkedPeers()
 	for _, g := range n.sortedGroups() {
 		stored, known := n.catchUpGoals.appliedGoals.Load(g.ID())
 		goal, _ := stored.(uint64)

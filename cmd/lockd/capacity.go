@@ -9,7 +9,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi"
 	"lockd/internal/capacity"
-	"lockd/metrics"
+	"lockd/internal/private"
 	"lockd/sharding"
 )
 
@@ -23,17 +23,10 @@ func newTableSource(name string, node *sharding.Node, clients clientListeners, r
 			fullest = max(fullest, l.usage())
 		}
 		connections := capacity.Usage(capacity.Connections, fullest)
-		waits := capacity.Usage(capacity.Waits, rest.WaitUsage())
+		waits := capacity.Usage(capacity.Waits, private.Of(rest).WaitUsage())
 		connections.Node, waits.Node = name, name
-		return append(node.TableUsage(), connections, waits)
+		return append(private.Of(node).TableUsage(), connections, waits)
 	}
-}
-
-func (read tableSource) samples() (samples []metrics.TableSample) {
-	for _, u := range read() {
-		samples = append(samples, metrics.TableSample{Table: u.Table, Group: u.Group, Ratio: u.Ratio})
-	}
-	return samples
 }
 
 const (

@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
-
 	"golang.org/x/sync/errgroup"
 
 	"lockd/api"
@@ -22,7 +21,9 @@ import (
 	"lockd/httpapi/guard"
 	"lockd/httpapi/webui"
 	"lockd/internal/audit"
+	"lockd/internal/nodemetrics"
 	"lockd/internal/pki"
+	"lockd/internal/private"
 	"lockd/metrics"
 	"lockd/sharding"
 )
@@ -85,9 +86,9 @@ func newClientServers(
 		meteredBatchService
 		httpapi.LeaseSearchService
 	}{meteredBatchService{metered, node}, node}
-	rest := httpapi.New(httpapi.Config{
+	countResults, linkMonitor := nodemetrics.AddResults(registry), private.Of(node).LinkMonitor()
+	restConfig := httpapi.Config{
 		ClusterID: node.ClusterID,
-		Links:     node.Links(),
 		AuditLog:  auditLog,
 		TokenUses: node.TokenUses,
 		Activity:  activity.Read,
@@ -95,7 +96,6 @@ func newClientServers(
 			return m.Route(method, route).ObserveRequest
 		},
 		CountBatchFailure: m.CountBatchFailure,
-		CountResults:      m.CountResults,
 		MetricsPage:       promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
 		WebPages:          func(rest http.Handler) http.Handler { return webui.NewWithWarning(rest, isInsecure) },
 		Config: guard.Config{
@@ -110,14 +110,18 @@ func newClientServers(
 			NoteTokenUse:    node.NoteTokenUse,
 			ConsulNamespace: c.ConsulNamespace,
 		},
-	}, service)
+	}
+	private.Of(&restConfig).SetLinkMonitor(linkMonitor)
+	private.Of(&restConfig).SetResultCounter(countResults)
+	rest := httpapi.New(restConfig, service)
 	servers := clientServers{{Server: httpapi.NewHTTPServer(rest), listener: l[0]}}
 	if len(l) > 1 {
-		consul := consulapi.New(consulapi.Config{
+		consulConfig := consulapi.Config{
 			Namespace: c.ConsulNamespace, Datacenter: c.ConsulDatacenter, NodeName: c.Name, Version: version,
 			Logger: logger.With().Str("part", "consul").Logger(), AuditLog: auditLog, CountRequest: rest.CountRequest,
-			Links: node.Links(),
-		}, countedConsulService{service, m.CountResults})
+		}
+		private.Of(&consulConfig).SetLinkMonitor(linkMonitor)
+		consul := consulapi.New(consulConfig, countedConsulService{service, countResults})
 		server := rest.NewConsulServer(limitConsulWaits(consul, maxWaits(l[1].maxConns)))
 		server.Handler = meterConsul(server.Handler, m)
 		server.RegisterOnShutdown(consul.Drain)

@@ -19,6 +19,8 @@ import (
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/nodemetrics"
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/metrics"
 	"lockd/sharding"
@@ -49,7 +51,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		return nil, errors.Join(err, store.Close())
 	}
 	listen, peerListen := c.advertisedAddrs(rest.String(), peers.Addr().String())
-	node, err := sharding.Open(ctx, sharding.Config{
+	config := sharding.Config{
 		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version}, Listener: peers, Store: store,
 		Cluster: systemgroup.Config{
 			InitialMembers: c.initialMembers(peerListen), GroupCount: c.Cluster.GroupCount, ReplicationFactor: c.Cluster.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, FirstToken: by.firstToken,
@@ -58,8 +60,8 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,
 		Certificate: sharding.CertificateConfig{Hosts: c.certificateHosts(rest.String()), OnChange: observeCertificate(c, logger, m)},
 		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
-		MemoryBytes: c.memoryBudget(memorySize()), MetricsNamespaces: c.MetricsNamespaces,
-		DataGroups: datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
+		MemoryBytes: c.memoryBudget(memorySize()),
+		DataGroups:  datagroup.Config{TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m)},
 		Observer: consensus.Observer{
 			Fsync:   m.ObserveFsync,
 			Applied: func(id consensus.GroupID) func(time.Duration) { return m.ApplyObserver(uint64(id)) },
@@ -68,7 +70,9 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 			},
 		},
 		OnRetired: retired, Fatal: fatal, Logger: logger,
-	})
+	}
+	private.Of(&config).SetMetricsNamespaces(c.MetricsNamespaces)
+	node, err := sharding.Open(ctx, config)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -95,10 +99,12 @@ func openStoreWithLimits(
 	if err != nil {
 		return nil, err
 	}
-	return storage.OpenPebble(storage.PebbleConfig{
+	config := storage.PebbleConfig{
 		FS: vfs.Default, Dir: dir, MaxOpenFiles: files.storeTables, NewestFormat: lease.Format, Logger: logger, OnFatal: fatal,
-		StallLimit: timeout, MemoryBytes: memoryBytes,
-	})
+		StallLimit: timeout,
+	}
+	private.Of(&config).SetMemoryBytes(memoryBytes)
+	return storage.OpenPebble(config)
 }
 
 // initialMembers returns the first nodes of a new cluster: those of InitialCluster, or
@@ -133,9 +139,9 @@ func registerMetrics(registry *prometheus.Registry, m *metrics.Metrics, c Config
 	}), unlessStalled(node.DiskStallTime, c.lastBackup().read))
 	m.AddGroupMetrics(node.GroupSamples)
 	m.AddMemoryMetrics(node.MemorySample)
-	m.AddOldestHolds(node.HoldSamples)
+	nodemetrics.AddOldestHolds(registry, private.Of(node).HoldSamples)
 	m.AddDeadlocks(node.DeadlockCount)
-	m.AddShedCounts(node.ShedCounts)
+	nodemetrics.AddShedCounts(registry, private.Of(node).ShedCounts)
 	m.AddPeerMetrics(node.PeerSamples)
 	m.AddReplicaLag(node.ReplicaLagSamples)
 }

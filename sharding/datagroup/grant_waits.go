@@ -3,6 +3,7 @@ package datagroup
 import (
 	"time"
 
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -28,7 +29,7 @@ func (l *shardLeader) newGrantMarker(proposed time.Duration, o *lease.Outcome) (
 
 // mark is called with the result of each granted attempt whose node still waits for it.
 func (m *grantMarker) mark(a *lease.AttemptResult, r *leasepb.Result) {
-	queued, isNew := a.NewGrantWait()
+	queued, isNew := private.Of(a).NewGrantWait()
 	if !isNew {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/internal/overload"
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
@@ -44,7 +45,7 @@ func (c *scan) run(now time.Duration) queryReply {
 	case s.openScans >= maxOpenScans:
 		s.noteShed(overload.List, 1)
 		return queryReply{err: consensus.ErrOverloaded}
-	case s.config.Host == nil:
+	case s.config.host == nil:
 		page, met := c.readPage(s.State)
 		return c.finish(now, page, met)
 	}
@@ -63,9 +64,9 @@ func (c *scan) runInBackground() queryReply {
 		isAbandoned.Store(true)
 		promise.Settle(nil, c.leader.errNotDone())
 	}
-	state := s.State.CopyForScan()
+	state := private.Of(s.State).CopyForScan()
 	s.openScans++
-	s.config.Host.RunScan(func() {
+	s.config.host.RunScan(func() {
 		var page *shardpb.Page
 		var met []lease.Intent
 		if !isAbandoned.Load() {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
@@ -139,11 +140,11 @@ func (s *Shard) listWaits(now time.Duration, q *shardpb.WaitsQuery) queryReply {
 	var holding holdingWaiters
 	if q.HoldersOnly {
 		holding = s.leader.waiting.heldLeases.byLease()
-		o.MaxHolders, o.HoldsOthers = maxDeadlockHolders, holding
+		o.MaxHolders = maxDeadlockHolders
 	}
 	count := int64(s.State.Stats().Waiters)
 	return s.startScan(now, "", func(state *lease.State) (*shardpb.Page, []lease.Intent) {
-		waits, more := state.Waits(o)
+		waits, more := private.Of(state).ListWaits(o, holding.contains)
 		return &shardpb.Page{Locks: waits, More: more, WaitsCount: count, HoldingWaiters: holding.messages(waits)}, nil
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"lockd/internal/overload"
+	"lockd/internal/private"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/shardpb"
@@ -17,8 +18,8 @@ const (
 	maxQueueAge = 500 * time.Millisecond
 )
 
-// OverloadPolicy tells the replica which requests go first, and which it may refuse (R35).
-func (s *Shard) OverloadPolicy() *overload.Policy {
+// overloadPolicy tells the replica which requests go first, and which it may refuse (R35).
+func (s *Shard) overloadPolicy() *overload.Policy {
 	return &overload.Policy{
 		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
 		MayDefer: s.mayDefer,
@@ -59,7 +60,7 @@ func retryKeys(cmd *leasepb.Command) (keys []string) {
 
 // shed implements overload.Request.Shed for a command and its encoding.
 func (s *Shard) shed(cmd *leasepb.Command, data []byte) (rest []byte, complete func(any) any) {
-	isNew := s.State.NewWork(cmd)
+	isNew := private.Of(s.State).NewWork(cmd)
 	switch {
 	case !slices.Contains(isNew, true):
 		return data, nil
@@ -93,7 +94,7 @@ func (s *Shard) checkNewWork(q *shardpb.NewWorkQuery) queryReply {
 	if !s.State.OwnsHash(q.Hash) {
 		return queryReply{err: lease.ErrWrongGroup}
 	}
-	if q.Command.GetAcquire() == nil || s.State.NewWork(q.Command)[0] {
+	if q.Command.GetAcquire() == nil || private.Of(s.State).NewWork(q.Command)[0] {
 		return queryReply{message: &leasepb.Result{Code: leasepb.Code_UNAVAILABLE}}
 	}
 	return queryReply{message: &leasepb.Result{Code: leasepb.Code_OK}}
@@ -114,7 +115,7 @@ func withShedOutcomes(applied []*leasepb.BatchOutcome, isShed []bool) []*leasepb
 }
 
 func (s *Shard) noteShed(kind overload.Kind, count int) {
-	if s.config.Host != nil {
-		s.config.Host.NoteShed(uint64(s.id), kind, count)
+	if s.config.host != nil {
+		s.config.host.NoteShed(uint64(s.id), kind, count)
 	}
 }

@@ -19,7 +19,7 @@ var layers = [][]string{
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "internal/hostleases", "internal/results", "sharding/ring"},
-	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
+	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/nodemetrics", "internal/oidc", "metrics"},
 	{"consensus/transport"},
 	{"internal/cmdline", "internal/founding", "internal/leasemakers"},
 	{"consensus/storage"},
@@ -27,7 +27,10 @@ var layers = [][]string{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
-	{"docs", "internal/holding", "internal/links", "internal/overload", "internal/printable"},
+	{
+		"docs", "internal/groupstats", "internal/holding", "internal/links", "internal/overload", "internal/printable",
+		"internal/private",
+	},
 }
 
 func layerOf(pkg string) int {
