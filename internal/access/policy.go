@@ -86,12 +86,18 @@ type Caller struct {
 	ExpiresAt time.Time
 	// Issuer is set for a caller with a JWT. It has no TokenID, and ExpiresAt is the JWT's.
 	Issuer *Issuer
-	// JWTID is the claim "jti" of its JWT, for the audit log. It may be empty.
-	JWTID string
+	jwtID  string
 	// InOpenCluster: everybody may do everything.
 	InOpenCluster bool
 	isOperator    bool
 }
+
+// JWTID returns the claim "jti" of a caller's JWT, for the audit log. It may be empty. It is not a method, because
+// guard.Caller would export it.
+func JWTID(c *Caller) string { return c.jwtID }
+
+// SetJWTID sets the result of JWTID.
+func SetJWTID(c *Caller, id string) { c.jwtID = id }
 
 // Scope returns the name that separates what belongs to callers, such as their idempotency
 // keys. It is "" for Anyone.
@@ -169,7 +175,7 @@ func (p *Policy) Refresh(c *Caller, now time.Time) (refreshed Caller, ok bool) {
 		return Caller{}, false
 	case c.Issuer != nil:
 		if refreshed, ok = p.callerOfIssuer(c.Issuer, c.Name, c.ExpiresAt); ok {
-			refreshed.JWTID = c.JWTID
+			refreshed.jwtID = c.jwtID
 		}
 		return refreshed, ok
 	case c.TokenID == "":

@@ -65,7 +65,8 @@ func TestIssuersShareAURL(t *testing.T) {
 		access.Grant{Name: "staging:job", Rules: access.Rules{{Verb: access.Read}}})
 	jwt := staging.Sign(claims{"iss": f.issuer.URL, "aud": "staging", "jti": "run-7"})
 	for range 2 { // the second time from the cache
-		if c, err := f.Verify(t.Context(), f.policy, jwt, time.Now()); c.Name != "staging:job" || c.JWTID != "run-7" {
+		c, err := f.Verify(t.Context(), f.policy, jwt, time.Now())
+		if c.Name != "staging:job" || access.JWTID(&c) != "run-7" {
 			t.Errorf("got %+v, %v", c, err)
 		}
 	}

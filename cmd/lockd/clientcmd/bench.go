@@ -14,6 +14,7 @@ import (
 
 	"lockd/bench/load"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/private"
 )
 
 // benchCommand is lockd bench: it measures a running cluster.
@@ -43,7 +44,7 @@ func benchCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		c.WarnUnused("--minimal-client selects the client", "client")
 		b.Addrs, b.Credentials, b.IgnoreLeaderHints = c.nodes.addrs, c.nodes.credentials, c.nodes.ignoreLeaderHints
-		b.ClusterID = c.nodes.clusterID
+		private.Of(&b).SetClusterID(c.nodes.clusterID)
 		if err := b.Validate(); err != nil {
 			return cli.UsageError{Err: err}
 		}
