@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"go/token"
 	"go/types"
 	"maps"
 	"slices"
@@ -37,6 +38,9 @@ func TestGoAPI(t *testing.T) {
 	}
 }
 
+// fileSet has the positions of all loaded packages.
+var fileSet = token.NewFileSet()
+
 // loadPackages returns the packages of a module that other modules can import, by path.
 func loadPackages(t *testing.T, dir string) map[string]*types.Package {
 	t.Helper()
@@ -50,7 +54,8 @@ func loadPackages(t *testing.T, dir string) map[string]*types.Package {
 			paths = append(paths, p.PkgPath)
 		}
 	}
-	list, err = packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes}, paths...)
+	config := &packages.Config{Dir: dir, Fset: fileSet, Mode: packages.NeedName | packages.NeedTypes}
+	list, err = packages.Load(config, paths...)
 	if err != nil {
 		t.Fatal(err)
 	}
