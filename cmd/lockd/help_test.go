@@ -101,6 +101,7 @@ func TestEveryCommandHasValidExamples(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("LOCKD_ADDR", proc.RefusingAddress(t))
 	t.Setenv("LOCKD_LEASE", "lease.secret")
+	t.Setenv("GITHUB_RUN_NUMBER", "7")
 	if err := os.WriteFile("lockd.yaml", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ var zeroMeanings = map[string]string{
 	"run --grace": "no grace", "run --hold": "no hold, and no wait",
 	"run --held-exit": "status 0", "acquire --held-exit": "status 0",
 	"access --grace": "the old secret expires immediately", "restore --grace": "the shortest grace",
-	"bench --warmup": "no warm-up",
+	"bench --warmup": "no warm-up", "release --lock-delay": "no lock-delay",
 	"status --limit": "sent as it is, and refused by the node",
 }
 
