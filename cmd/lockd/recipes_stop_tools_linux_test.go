@@ -152,7 +152,7 @@ func TestRecipesStop(t *testing.T) {
 		t.Run(tt.heading, func(t *testing.T) {
 			h := newRecipeHost(t)
 			script := findInBlocks(t, tt.page, tt.heading, tt.pattern)
-			script = strings.NewReplacer("/usr/local/bin", h.dir, ", ", " ").Replace(script)
+			script = strings.ReplaceAll(h.withOwnPrograms(script), ", ", " ")
 			for name := range strings.FieldsSeq("report deploy terraform server backup test send-sms import") {
 				h.writeFile(name, stoppableProgram)
 			}

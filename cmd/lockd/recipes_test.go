@@ -135,7 +135,12 @@ func TestSystemdRecipe(t *testing.T) {
 	h := newRecipeHost(t)
 	_, job, _ := strings.Cut(units[0], "\nExecStart=")
 	job, _, _ = strings.Cut(job, "\n")
-	h.runOnTwoHosts(strings.ReplaceAll(job, "/usr/local/bin", h.dir))
+	h.runOnTwoHosts(h.withOwnPrograms(job))
+}
+
+// withOwnPrograms replaces the directories of the programs in a unit with that of the host.
+func (h *recipeHost) withOwnPrograms(unit string) string {
+	return strings.NewReplacer("/usr/local/bin", h.dir, "/usr/bin", h.dir).Replace(unit)
 }
 
 func TestTerraformRecipe(t *testing.T) {

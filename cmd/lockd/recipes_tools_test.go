@@ -30,7 +30,7 @@ func TestSystemdAcceptsTheRecipe(t *testing.T) {
 		if !strings.HasPrefix(units[i], "# /etc/systemd/system/"+name+"\n") {
 			t.Errorf("no unit %s:\n%s", name, units[i])
 		}
-		h.writeFile(name, strings.ReplaceAll(units[i], "/usr/local/bin", h.dir))
+		h.writeFile(name, h.withOwnPrograms(units[i]))
 	}
 	// It only prints what it does not understand.
 	if output := h.run(0, "chmod -x report.*; systemd-analyze verify --man=no ./report.service ./report.timer"); output != "" {
