@@ -32,7 +32,7 @@ check_steps() {
 run_step() {
   local name=$1 began=$SECONDS outcome=ok user system TIMEFORMAT='%0U %0S'
   printf -- '-- %s: started\n' "$name"
-  if ! { time ("step_$name") >"$logs/$name" 2>&1 </dev/null; } 2>"$logs/$name.times"; then
+  if ! { time { ("step_$name") >"$logs/$name" 2>&1 </dev/null; }; } 2>"$logs/$name.times"; then
     outcome=FAILED
     # Repeated at the end, where people look for it.
     {
