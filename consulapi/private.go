@@ -7,6 +7,8 @@ import (
 
 type configAccess = private.Access[*Config, configView]
 
+var _ = Config{}.configAccess
+
 // configView has the methods of Config that only this module may call.
 type configView struct{ Owner *Config }
 

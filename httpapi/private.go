@@ -8,6 +8,8 @@ import (
 
 type configAccess = private.Access[*Config, configView]
 
+var _ = Config{}.configAccess
+
 // configView has the methods of Config that only this module may call.
 type configView struct{ Owner *Config }
 
@@ -16,6 +18,8 @@ func (v configView) SetLinkMonitor(m *links.Monitor) { v.Owner.linkMonitor = m }
 func (v configView) SetResultCounter(count results.Counter) { v.Owner.countResults = count }
 
 type serverAccess = private.Access[*Server, serverView]
+
+var _ = Server{}.serverAccess
 
 // serverView has the methods of Server that only this module may call.
 type serverView struct{ Owner *Server }

@@ -10,6 +10,8 @@ import (
 
 type stateAccess = private.Access[*State, stateView]
 
+var _ = State{}.stateAccess
+
 // stateView has the methods of State that only this module may call.
 type stateView struct{ Owner *State }
 
@@ -56,6 +58,8 @@ func (stateView) NewNamespaceScan() func(s *State, limit int, visit func(groupst
 }
 
 type attemptAccess = private.Access[*AttemptResult, attemptView]
+
+var _ = AttemptResult{}.attemptAccess
 
 // attemptView has the methods of AttemptResult that only this module may call.
 type attemptView struct{ Owner *AttemptResult }

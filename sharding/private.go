@@ -10,12 +10,16 @@ import (
 
 type configAccess = private.Access[*Config, configView]
 
+var _ = Config{}.configAccess
+
 // configView has the methods of Config that only this module may call.
 type configView struct{ Owner *Config }
 
 func (v configView) SetMetricsNamespaces(names []string) { v.Owner.metricsNamespaces = names }
 
 type nodeAccess = private.Access[*Node, nodeView]
+
+var _ = Node{}.nodeAccess
 
 // nodeView has the methods of Node that only this module may call.
 type nodeView struct{ Owner *Node }
@@ -32,6 +36,8 @@ func (v nodeView) TableUsage() []api.TableUsage { return v.Owner.tableUsage() }
 
 type coreAccess = private.Access[*Core, coreView]
 
+var _ = Core{}.coreAccess
+
 // coreView has the methods of Core that only this module may call.
 type coreView struct{ Owner *Core }
 
@@ -40,6 +46,8 @@ func (v coreView) ObserveLinks(view links.View, stopped []uint64) (transferred [
 }
 
 type activityAccess = private.Access[*ActivityMonitor, activityView]
+
+var _ = ActivityMonitor{}.activityAccess
 
 // activityView has the methods of ActivityMonitor that only this module may call.
 type activityView struct{ Owner *ActivityMonitor }

@@ -4,6 +4,8 @@ import "lockd/internal/private"
 
 type configAccess = private.Access[*PebbleConfig, configView]
 
+var _ = PebbleConfig{}.configAccess
+
 // configView has the methods of PebbleConfig that only this module may call.
 type configView struct{ Owner *PebbleConfig }
 

@@ -7,6 +7,8 @@ import (
 
 type transportAccess = private.Access[*Transport, transportView]
 
+var _ = Transport{}.transportAccess
+
 // transportView has the methods of Transport that only this module may call.
 type transportView struct{ Owner *Transport }
 

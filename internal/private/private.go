@@ -10,6 +10,8 @@
 //
 //	type stateAccess = private.Access[*State, stateView]
 //
+//	var _ = State{}.stateAccess // staticcheck does not see that Of uses the field
+//
 //	type stateView struct{ Owner *State }
 //
 //	func (v stateView) Timer(id TimerID) (TimerChange, bool) { return v.Owner.timer(id) }

@@ -13,6 +13,8 @@ type counter struct {
 
 type counterAccess = private.Access[*counter, counterView]
 
+var _ = counter{}.counterAccess
+
 type counterView struct{ Owner *counter }
 
 func (v counterView) Add(n int) { v.Owner.count += n }

@@ -8,12 +8,16 @@ import (
 
 type configAccess = private.Access[*Config, configView]
 
+var _ = Config{}.configAccess
+
 // configView has the methods of Config that only this module may call.
 type configView struct{ Owner *Config }
 
 func (v configView) SetHost(host overload.Host) { v.Owner.host = host }
 
 type shardAccess = private.Access[*Shard, shardView]
+
+var _ = Shard{}.shardAccess
 
 // shardView has the methods of Shard that only this module may call.
 type shardView struct{ Owner *Shard }

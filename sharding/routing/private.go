@@ -7,6 +7,8 @@ import (
 
 type requestsAccess = private.Access[*Requests, requestsView]
 
+var _ = Requests{}.requestsAccess
+
 // requestsView has the methods of Requests that only this module may call.
 type requestsView struct{ Owner *Requests }
 
