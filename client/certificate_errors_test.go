@@ -74,3 +74,15 @@ func TestRefusedClientCertificate(t *testing.T) {
 		})
 	}
 }
+
+func TestCertificateForAnotherName(t *testing.T) {
+	server := httptest.NewTLSServer(http.NotFoundHandler()) // its certificate is not for localhost
+	defer server.Close()
+	c := New(strings.Replace(server.URL, "127.0.0.1", "localhost", 1))
+	c.HTTPClient = server.Client()
+	defer c.Close()
+	_, err := c.send(t.Context(), &Request{Path: "/v1/cluster"}, callTimeout, nil)
+	if err == nil || !strings.Contains(err.Error(), "allowed-hosts") {
+		t.Errorf("got %v, want advice", err)
+	}
+}

@@ -159,6 +159,9 @@ func (c *Client) roundTrip(ctx context.Context, addr, path string, r *Request) (
 			c.transports.expireCAs() // the file may just have been replaced
 			err = fmt.Errorf("%w; name the file of the right authority in LOCKD_CACERT", err)
 		}
+		if errors.As(err, new(x509.HostnameError)) {
+			err = fmt.Errorf("%w; use one of these names, or add yours to the node's allowed-hosts", err)
+		}
 		if isClientCertificateRefused(err) {
 			err = fmt.Errorf("the node refuses the client certificate (%w); LOCKD_CLIENT_CERT must name one that "+
 				"is valid now and signed by a CA in the node's --client-ca", err)
