@@ -182,8 +182,12 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 			Remaining: held.remaining, Grace: o.grace, MaxTime: o.maxTime.Duration, IsNested: held.isBorrowed,
 			LeavesDaemons: o.close, Report: report,
 			OnExpiry: func(left time.Duration) {
+				why := held.whyEnding()
+				if failure := lastFailure(); failure != "" {
+					why += ": " + failure
+				}
 				report(fmt.Sprintf("%s: the command has %v to end: %s",
-					strings.Join(names, ", "), left.Round(time.Millisecond), cmp.Or(lastFailure(), held.whyEnding())))
+					strings.Join(names, ", "), left.Round(time.Millisecond), why))
 			},
 		}
 		var cmd *exec.Cmd
@@ -193,7 +197,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	}
 	if held != nil { // also if a signal came together with the locks
 		if err := held.release(); err != nil {
-			report(err.Error())
+			report(strings.TrimPrefix(err.Error(), "lockd: "))
 			if errors.Is(err, client.ErrLost) {
 				status = supervisor.StatusExpired
 			}
@@ -214,7 +218,7 @@ type heldLocks struct {
 	resources  []string
 	isBorrowed bool // from an outer lockd run
 	remaining  func() time.Duration
-	whyEnding  func() string // explains an expiry if no request has failed
+	whyEnding  func() string // explains an expiry
 	release    func() error
 }
 
@@ -241,16 +245,11 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 	if err != nil {
 		return nil, err
 	}
-	remaining := func() time.Duration { return o.remaining(l) }
-	whyEnding := func() string {
-		if l.Remaining() <= 0 {
-			return "the lock was taken away, or has expired"
-		}
-		return "no node has renewed the lock"
-	}
+	cause := new(lossCause)
+	remaining := func() time.Duration { return o.remaining(l, cause) }
 	return &heldLocks{
 		names: o.grantedNames(l, names), lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(),
-		resources: l.Resources(), remaining: remaining, whyEnding: whyEnding, release: l.Unlock,
+		resources: l.Resources(), remaining: remaining, whyEnding: cause.String, release: l.Unlock,
 	}, nil
 }
 
@@ -278,8 +277,10 @@ const closedForTimeout = time.Second
 
 // remaining returns for how long the command may run on. If the lock was taken away, and others
 // cannot have it yet, the command has the grace period to end.
-func (o *runOptions) remaining(l *client.Lock) time.Duration {
-	if remaining := l.Remaining(); remaining > 0 {
+func (o *runOptions) remaining(l *client.Lock, cause *lossCause) time.Duration {
+	remaining := l.Remaining()
+	cause.observe(time.Now(), remaining)
+	if remaining > 0 {
 		return remaining
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closedForTimeout)

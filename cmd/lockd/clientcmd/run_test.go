@@ -29,7 +29,7 @@ func TestCommandGetsNoMoreTimeThanTheLock(t *testing.T) {
 	}
 	o := runOptions{grace: ttl / 4}
 	before := l.Remaining()
-	got := o.remaining(l)
+	got := o.remaining(l, new(lossCause))
 	if after := l.Remaining(); got > before || got < after {
 		t.Errorf("the command may run for %v, and the lock is held for %v to %v", got, after, before)
 	}

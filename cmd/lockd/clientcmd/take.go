@@ -31,7 +31,7 @@ type takeCall struct {
 // when these must have stopped.
 func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(takeCall)
-	f.StringVar(&c.reason, "reason", "", "`text` for the audit log and the former holder (required)")
+	f.StringVar(&c.reason, "reason", "", "`text` for the audit log and the lock's events (required)")
 	f.BoolVar(&c.now, "now", false, "free the lock immediately, even though its holder may still be working")
 	f.Uint64Var(&c.token, "token", 0, "take the lock only from the holder with this fencing `token`")
 	cli.RefuseZero(f, "token", "no holder has that token; leave the flag out to take the lock from all holders")
