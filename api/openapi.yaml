@@ -2770,7 +2770,7 @@ components:
           enum: [ok, failed, pending]
           description: The result of the responding node's last fetch of the keys. Absent with `jwks`.
         key_fetch_error: {type: string, description: Why that fetch has failed. An empty set is a failure.}
-        key_count: {type: integer, description: How many keys the responding node accepts. Absent if none.}
+        key_count: {type: integer, format: int64, description: How many keys the responding node accepts. Absent if none.}
         keys_fetched_at: {$ref: "#/components/schemas/Time"}
         warnings: {type: array, items: {type: string}, description: "Risky settings, for people. Only after a PUT."}
     IssuerList:
