@@ -54,6 +54,7 @@ var verbCases = map[string]verbCase{
 	"take":      {verbs: "force", args: "$held --reason stuck"},
 	"bench":     {verbs: "lock", args: "--clients 1 --duration 50ms --warmup 0s", scope: "bench-*"},
 
+	"clear-rank": {verbs: "force", args: "$held --reason renamed", failure: "has no rank"},
 	"leases":     {verbs: lockReaders},
 	"leases end": {verbs: "force", args: "$lease --reason dead", scope: "jobs"},
 

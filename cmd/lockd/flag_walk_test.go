@@ -25,7 +25,7 @@ import (
 
 // walkOperands complete the command lines. Other commands get a 1 for each argument that they require.
 var walkOperands = map[string]string{
-	"run": "held --owner=o", "acquire": "held --owner=o", "take": "a --reason=r",
+	"run": "held --owner=o", "acquire": "held --owner=o", "take": "a --reason=r", "clear-rank": "a --reason=r",
 	"leases end":           "990kv61npojr00h39ijom2f9iuq4bfrm --reason=r",
 	"cluster groups reset": "1 --lost=n2 --accept-data-loss", "cluster backup": "backup.zip",
 	"access enable": "--yes", "access can": "a read", "access token": "a read",
@@ -64,7 +64,7 @@ func newFlagWalk(t *testing.T) *flagWalk {
 const (
 	walkLease    = "990kv61npojr00h39ijom2f9iuq4bfrm.0123456789abcdefghijklmnop"
 	walkResponse = `{"lease":"` + walkLease + `","expires_in_ms":60000,"ttl":"1m","id":"1","state":"done","authorities":"PEM",
-		"holders":[{"lease_id":"1","token":1}],"grants":[{"namespace":"default","lock":"held","token":1}]}`
+		"cleared":true,"holders":[{"lease_id":"1","token":1}],"grants":[{"namespace":"default","lock":"held","token":1}]}`
 )
 
 func (w *flagWalk) ServeHTTP(response http.ResponseWriter, r *http.Request) {

@@ -70,7 +70,7 @@ func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
 		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
 	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
 	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
-	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner")
+	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner", "rank")
 	o.nodes.bindFlags(f)
 }
 

@@ -28,6 +28,7 @@ func checkLimits(line *cli.Call, names []string) error {
 func warnOfSlips(ctx context.Context, line *cli.Call, names []string) {
 	cmdline.WarnEmpty(line.Stderr, line.Flags)
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
+	cmdline.WarnRepeated(line.Stderr, line.Flags, "rank")
 	warnOfFlagsBetween(line, names)
 	warnOfCommandWords(ctx, line, names)
 	warnOfQuotedList(line, names)
