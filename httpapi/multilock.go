@@ -60,7 +60,8 @@ func (req *multilockAcquireRequest) checkAlternatives(locks []*leasepb.LockReque
 		case l.Namespace != locks[0].Namespace:
 			return invalidField(prefix+"namespace", `must be the same for all locks with "any"`)
 		case looksLikeList(l):
-			return invalidFieldf(prefix+"lock", `is %q; with "any", give each lock by itself, without a comma or outer spaces`,
+			return invalidFieldf(prefix+"lock",
+				`is %q; with "any", give each lock by itself, without a comma or outer spaces`,
 				guard.ShortenForError(l.Lock))
 		case len(l.Pool) > 0:
 			return invalidField(prefix+"pool", `must be absent with "any", which takes only exclusive locks`)

@@ -12,8 +12,8 @@ func TestTroubleshootingQuotesTheProduct(t *testing.T) {
 	r := readRepository(t)
 	var source strings.Builder
 	for name, text := range r.files {
-		isTest := strings.HasSuffix(name, "_test.go") || strings.Contains(name, "test/") || strings.Contains(name, "testing/")
-		if path.Ext(name) == ".go" && !isTest {
+		isForTests := strings.Contains(name, "test/") || strings.Contains(name, "testing/")
+		if path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go") && !isForTests {
 			source.WriteString(text)
 		}
 	}

@@ -56,7 +56,7 @@ func TestReleasedClientsKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 	l.stop()
 }
 
-// startHolder returns when a program holds its locks. finish lets it release them, and fails the test if it has lost one.
+// startHolder returns when a program holds its locks. finish ends it, and fails the test if it has lost one.
 func startHolder(t *testing.T, c *cluster, program []string) (finish func()) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program[0], program[1:]...)

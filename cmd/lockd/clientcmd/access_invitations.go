@@ -25,7 +25,8 @@ func (c *accessCall) inviteNode(ctx context.Context) error {
 		fmt.Fprintf(out, "lockd serve --secure --name %s --listen :8080 --peer-listen ADDRESS:7080 --join %s --invitation %s\n", name, strings.Join(i.Join, ","), i.Invitation)
 		fmt.Fprintf(c.Stderr, "%sADDRESS is that of the new machine, as the other nodes see it. %s ends at %s.\n",
 			hint, strings.TrimSpace("The invitation "+i.ID), i.ExpiresAt.Format(expiryFormat)) // older nodes send no id
-		fmt.Fprintln(c.Stderr, "With the Debian package, put these settings into /etc/lockd/lockd.yaml and start the unit instead.")
+		fmt.Fprintln(c.Stderr,
+			"With the Debian package, put these settings into /etc/lockd/lockd.yaml and start the unit instead.")
 	})
 }
 

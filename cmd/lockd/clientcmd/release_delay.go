@@ -25,7 +25,8 @@ func (c *call) releaseWithDelay(ctx context.Context, secret, path string, delay 
 		Body: api.ReleaseRequest{Lease: secret, LockDelay: delay.String()},
 	}, &released)
 	switch problem, isProblem := errors.AsType[*client.Error](err); {
-	case isProblem && problem.Status == http.StatusBadRequest: // a node of v0.3.0 takes a lock-delay only for a single lock
+	case isProblem && problem.Status == http.StatusBadRequest:
+		// A node of v0.3.0 takes a lock-delay only for a single lock.
 		released.Released, err = c.releaseOneByOne(ctx, secret, path, delay)
 	case hasCode(err, api.NotHolder): // the lease has no locks
 		err = nil

@@ -21,7 +21,7 @@ func alternativesOf(a *leasepb.Acquire) (names []lockName) {
 	return names
 }
 
-// checkAlternatives checks the locks that have events in an entry, after all of them. state is that of the entry's group.
+// checkAlternatives checks the locks that have events in an entry, against the state of its group afterwards.
 func (w *referenceModel) checkAlternatives(state *lease.State, events []lease.Event) {
 	isGrant := func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_ACQUIRED }
 	for i, e := range events {
@@ -31,7 +31,8 @@ func (w *referenceModel) checkAlternatives(state *lease.State, events []lease.Ev
 			w.checkGrantedAlternative(state, a, &e, !slices.ContainsFunc(events[i+1:], isGrant))
 		}
 		queue := w.lockHistory(name).queue
-		if len(queue) > 0 && queue[0].acquire.alternatives != nil && w.isOpen(state, name) && !state.HasUnfinishedWork() {
+		isHeadAlternative := len(queue) > 0 && queue[0].acquire.alternatives != nil
+		if isHeadAlternative && w.isOpen(state, name) && !state.HasUnfinishedWork() {
 			w.sim.reportViolation("R40: %s waits for any lock, although %v is free", queue[0].lease, name)
 		}
 	}
