@@ -53,6 +53,7 @@ func (c *grantingCluster) Send(r *Request) {
 		"supersede":                            op.Supersedes,
 		"retried supersede":                    op.Supersedes && r.IsRepeated,
 		"rank":                                 op.Rank != 0,
+		"any lock":                             op.IsAlternative,
 		"forced end of a lease":                r.IsForced,
 		"wait":                                 r.Wait > 0,
 		"an attempt for " + TryLock:            op.Kind == history.KindAcquire && op.Lock == TryLock && r.Wait == 0,
@@ -86,19 +87,21 @@ func TestUsersSendEveryKindOfRequest(t *testing.T) {
 		c := &grantingCluster{counts: make(map[string]int)}
 		world := &World{Namespaces: []string{"jobs", "deploy", "storage"}, Pause: 100 * time.Millisecond, History: &history.OperationLog{}}
 		u := &User{Cluster: c, Rand: rand.New(rand.NewPCG(1, 1)), World: world, ID: 1}
-		for range 1000 {
+		// Threads that wake together run in any order, so the counts vary. The rarest kind has about 30 requests.
+		const steps = 5000
+		for range steps {
 			u.Step()
 		}
 		c.threads.Wait()
 		for _, name := range []string{
 			"acquire", "release", "force-release", "read", "verify", "list", "create", "keepalive", "revoke", "stale read", "lock-delay",
 			"withdraw", "slots", "permits without slots", "pool", "supersede", "retried supersede",
-			"forced end of a lease", "rank", "clear-rank",
+			"forced end of a lease", "rank", "clear-rank", "any lock",
 			"several locks", "a lease for the locks alone", "a lock outside the lease's namespace", "mode exclusive", "mode shared", "mode permit",
 			"wait", "an attempt for " + TryLock, "early end of the connection", "twin", "repeated with an idempotency key", "repeated without one",
 		} {
 			if c.counts[name] < 5 {
-				t.Errorf("%d requests of 1000 steps: %s", c.counts[name], name)
+				t.Errorf("%d requests of %d steps: %s", c.counts[name], steps, name)
 			}
 		}
 		if n := c.counts["unsafe retries"]; n > 0 {
