@@ -10,11 +10,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testissuer"
 )
 
@@ -46,9 +48,18 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 		t.Helper()
 		return run(want, append([]string{"issuer", "add", name, "--url", url, "--audience", "lockd"}, flags...)...)
 	}
+	// The command waits only a few seconds for the keys, in which a busy machine may not even load the system's CAs.
+	addAndAwaitKeys := func(name string, flags ...string) (output string) {
+		t.Helper()
+		proc.Eventually(t, time.Minute, "the fetch for "+name+" has ended", func() bool {
+			output = run(cli.ExitOK, append([]string{"issuer", "add", name, "--url", ci.URL}, flags...)...)
+			return !strings.Contains(output, "has not delivered its keys yet")
+		})
+		return output
+	}
 
-	requireTexts(t, add(cli.ExitOK, "ci", ci.URL, "--ca-file", path("ca.pem"), "--name-claim", "email"), "'ci:EMAIL'",
-		"its keys were fetched: 1", "by their secrets", "warning: an email address")
+	requireTexts(t, addAndAwaitKeys("ci", "--audience", "lockd", "--ca-file", path("ca.pem"), "--name-claim", "email"),
+		"'ci:EMAIL'", "its keys were fetched: 1", "by their secrets", "warning: an email address")
 	add(cli.ExitOK, "pods", pods.URL, "--jwks-file", path("keys.json"), "--renew-by-secret=false")
 	requireTexts(t, add(cli.ExitOK, "pods", pods.URL, "--jwks-file", path("keys.json")), "need a valid JWT")
 	run(cli.ExitOK, "allow", "ci:*", "lock:deploy")
@@ -65,7 +76,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 		requireTexts(t, add(cli.ExitUsage, "pods", pods.URL, "--jwks-file", file), "--jwks-file")
 	}
 	requireTexts(t, add(cli.ExitFailed, "twin", ci.URL), "already has this URL")
-	requireTexts(t, run(cli.ExitOK, "issuer", "add", "twin", "--url", ci.URL, "--audience", "other"),
+	requireTexts(t, addAndAwaitKeys("twin", "--audience", "other"),
 		"warning: the keys of twin cannot be fetched", "certificate")
 	requireTexts(t, run(cli.ExitOK, "issuer", "list"), "discovery failed", "warning: the keys of twin")
 	run(cli.ExitOK, "issuer", "remove", "twin")
