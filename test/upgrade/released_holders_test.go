@@ -19,6 +19,9 @@ import (
 // holderTTL is the shortest TTL for which lockd promises no needless loss. The programs in testdata have it too.
 const holderTTL = 10 * time.Second
 
+// heldLocks are the locks that the programs hold in each namespace.
+var heldLocks = []string{"python", "asyncio", "javascript", "run", "multilock"}
+
 // The clients of v0.3.0 keep their locks while its nodes are upgraded under load. They have deadlines, so this test
 // needs a quiet machine, and does not run beside the others.
 func TestReleasedClientsKeepTheirLocksThroughAnUpgrade(t *testing.T) {
@@ -49,11 +52,33 @@ func TestReleasedClientsKeepTheirLocksThroughAnUpgrade(t *testing.T) {
 		c.restart(current, n)
 		c.awaitRegistration(n)
 		l.awaitProgress()
-		time.Sleep(holderTTL) // each mix of versions must renew the leases
+		c.awaitRenewals() // each mix of versions must renew the leases
 	}
 	c.awaitFormat(lease.Format)
-	time.Sleep(holderTTL)
+	c.awaitRenewals()
 	l.stop()
+}
+
+// awaitRenewals waits until every holder has renewed its lease more than a TTL from now, which it can only do if
+// earlier renewals have succeeded too.
+func (c *cluster) awaitRenewals() {
+	c.t.Helper()
+	began := time.Now()
+	for _, namespace := range namespaces {
+		for _, lock := range heldLocks {
+			if lock == "multilock" && namespace != namespaces[0] {
+				continue // it has one lease, whose renewals only its home group sees
+			}
+			proc.Eventually(c.t, patience, namespace+"/"+lock+" has been renewed for a whole TTL", func() bool {
+				elapsed := time.Since(began) // heard_ms counts back from a later moment
+				return slices.ContainsFunc(objects(c.send(get(lockPath(namespace, lock))).Body["holders"]),
+					func(holder object) bool {
+						heard, isKnown := holder["heard_ms"].(float64)
+						return isKnown && elapsed-time.Duration(heard)*time.Millisecond > holderTTL
+					})
+			})
+		}
+	}
 }
 
 // startHolder returns when a program holds its locks. finish ends it, and fails the test if it has lost one.
