@@ -29,8 +29,8 @@ const (
 	overlapGrace = 2 * time.Second
 )
 
-// errTooLate is a grant that may have expired before its answer arrived. A repeated
-// request tells whether it still stands.
+// errTooLate is a grant that may have expired before its response arrived, or that has no time left for a keepalive. A
+// retry shows whether it still stands, and has a later deadline.
 var errTooLate = errors.New("the answer was too late to be relied on")
 
 // errNoAnswer ends an acquisition whose wait is over without an answer.
@@ -403,8 +403,14 @@ func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBat
 		isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)
-	if l.validUntil <= now {
+	left := l.validUntil - now
+	// If the node itself reported a lease near its end, a retry would only use up the rest.
+	mayGainTime := time.Duration(grant.ExpiresInMillis)*time.Millisecond > l.ttl/2
+	if left <= 0 || left < l.ttl/renewTimeouts && mayGainTime {
 		return nil
+	}
+	if left < l.ttl*2/3 {
+		l.renewAt = now // the first keepalive is overdue
 	}
 	l.isExclusive = !slices.ContainsFunc(a.wants, Want.allowsOtherHolders)
 	l.holdUntil, l.hasLongTTL = now+a.options.Hold, a.options.Hold > l.ttl

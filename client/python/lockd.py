@@ -2053,16 +2053,19 @@ class _Acquisition(_Job):
         self.open_requests.remove(request)
         if not self.open_requests:
             self.end_turn(answer)
-        if isinstance(answer, dict) and _valid_until(request.sent_at, answer) > now:
+        if isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now):
+            answer = LockdError("the grant arrived too late to be relied on")
+            answer._is_retryable = True  # a retry shows whether the grant still stands, and has a later deadline
+        if isinstance(answer, dict):
             for other in self.open_requests:
                 if other.sent_at < request.sent_at and not answer.get("waited_ms"):
                     self.client._avoid(other.node)  # it has sat on a request for a free lock
             self.finish((request.sent_at, answer))
             return
-        is_misdirected = isinstance(answer, LockdError) and answer._status == 421  # so nothing was done
+        is_misdirected = answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)
-        if isinstance(answer, dict) or isinstance(answer, LockLost) and not answer.forced:
+        if isinstance(answer, LockLost) and not answer.forced:
             self.change_key(answer)
         else:
             self.note_error(request, answer, now)
@@ -2079,7 +2082,7 @@ class _Acquisition(_Job):
         handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
         self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
 
-    def change_key(self, answer: "dict | LockdError") -> None:
+    def change_key(self, answer: LockdError) -> None:
         """Start again, because the key stands for a grant whose lease has expired before the answer arrived."""
         if self.want.supersedes:  # under a new key, it would cancel the newer requests that wait by now
             raise LockLost("the grant ended before it arrived, and newer requests may be waiting")
@@ -2122,9 +2125,9 @@ class _Acquisition(_Job):
             text = "it may have been superseded: no node has confirmed the wait for %d seconds" % _MAX_UNCONFIRMED
             raise _with_failures(LockdError(text, {"code": "outcome_unknown"}), self.node_failures)
 
-    def count_answer(self, answer: "dict | LockdError", now: float) -> None:
+    def count_answer(self, answer: LockdError, now: float) -> None:
         self.was_reached = True
-        if not isinstance(answer, LockdError) or answer.code != "unavailable":
+        if answer.code != "unavailable":
             self.may_be_queued = True
         is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + _NO_ANSWER_TIMEOUT
         self.closed_answers = self.closed_answers + 1 if is_closed else 0
@@ -2429,6 +2432,8 @@ class _Grant:
         self._has_long_ttl = want.hold > want.ttl  # the lease still has the hold as its TTL
         self._shorten_at = _clock() + want.ttl / 3
         self._extend(_clock(), sent_at, grant)
+        if self._valid_until - _clock() < want.ttl * 2 / 3:
+            self._renew_at = _clock()  # the first keepalive is overdue
 
     @property
     def lost(self):
@@ -3348,6 +3353,12 @@ def _valid_until(sent_at, answer):
     """Return until when the answer to a request that was sent at sent_at can be relied on."""
     promised = (answer.get("waited_ms", 0) + answer.get("expires_in_ms", 0)) / 1000
     return sent_at + promised * 0.98 - 0.1  # clocks may differ by 1 % each way
+
+
+def _is_too_late(sent_at: float, grant: dict, ttl: float, now: float) -> bool:
+    """Report whether a grant has passed its deadline, or has no time for a keepalive while a retry would get more."""
+    left = _valid_until(sent_at, grant) - now
+    return left <= 0 or left < ttl / 6 and grant.get("expires_in_ms", 0) / 1000 > ttl / 2
 
 
 def _clock():

@@ -247,8 +247,8 @@ class Acquisition {
     const grant = Grant.from(this.want, outcome);
     if (!grant) {
       this.handleFailure(new Failure(node, 200, { detail: "the response does not grant the requested locks" }), sentAt);
-    } else if (now() >= grant.deadline) {
-      // A retry shows whether the grant still stands.
+    } else if (grant.isTooLate(outcome.body)) {
+      // A retry shows whether the grant still stands, and has a later deadline.
       this.handleFailure(new Failure(node, 0, { detail: "the grant arrived too late to be relied on" }), sentAt);
     } else {
       // These nodes have sat on an earlier request for a free lock.

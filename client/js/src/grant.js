@@ -96,7 +96,21 @@ class Grant {
     grant.slots = granted.flatMap((entry) => entry.slots || []);
     grant.resources = want.anyOrder ? [locks[0].lock] : granted.flatMap((entry) => entry.resources || []);
     grant.extend(sentAt, body);
+    if (grant.deadline - now() < (want.ttlMs * 2) / 3) {
+      grant.renewAt = now(); // the first keepalive is overdue
+    }
     return grant;
+  }
+
+  /**
+   * Reports whether a new grant has passed its deadline, or has no time for a keepalive while a retry would get more.
+   * @param {Validity} validity
+   * @returns {boolean}
+   */
+  isTooLate(validity) {
+    const leftMs = this.deadline - now();
+    const { ttlMs } = this.want;
+    return leftMs <= 0 || (leftMs < ttlMs / 6 && Number(validity.expires_in_ms) > ttlMs / 2);
   }
 
   /**

@@ -245,12 +245,38 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 	if err != nil {
 		return nil, err
 	}
+	if err := o.awaitRoomForGrace(l); err != nil {
+		return nil, cmp.Or(l.Unlock(), err)
+	}
 	cause := new(lossCause)
 	remaining := func() time.Duration { return o.remaining(l, cause) }
 	return &heldLocks{
 		names: o.grantedNames(l, names), lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(),
 		resources: l.Resources(), remaining: remaining, whyEnding: cause.String, release: l.Unlock,
 	}, nil
+}
+
+// awaitRoomForGrace waits for the first renewal of a grant that has arrived with little more than the grace period
+// left. The command would otherwise be terminated right after its start.
+func (o *runOptions) awaitRoomForGrace(l *client.Lock) error {
+	const interval = 10 * time.Millisecond
+	left := l.Remaining()
+	if left > o.grace+o.ttl/6 {
+		return nil
+	}
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-l.Context().Done(): // also if the wait for the lock is cancelled
+			return context.Cause(l.Context())
+		case <-ticker.C:
+		}
+		before := left
+		if left = l.Remaining(); left > before {
+			return nil
+		}
+	}
 }
 
 func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []string, held *heldLocks, runs []outerRun) (
