@@ -30,21 +30,20 @@ func loseGrants(t *testing.T, start func(Service) *node, dial func(addr string) 
 	if testing.Short() {
 		rounds = 20
 	}
+	clients, commands := make(chan net.Conn, 1), make(chan *leasepb.Command, 2)
+	n := start(&fakeService{do: func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
+		if cmd.GetAcquire() != nil {
+			(<-clients).Close()
+		}
+		commands <- cmd
+		return fakeResult(cmd), nil
+	}})
 	for range rounds {
-		var client net.Conn
-		commands := make(chan *leasepb.Command, 2)
-		svc := &fakeService{do: func(_ context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
-			if cmd.GetAcquire() != nil {
-				client.Close()
-			}
-			commands <- cmd
-			return fakeResult(cmd), nil
-		}}
-		n := start(svc)
-		var err error
-		if client, err = dial(n.http.Listener.Addr().String()); err != nil {
+		client, err := dial(n.http.Listener.Addr().String())
+		if err != nil {
 			t.Fatal(err)
 		}
+		clients <- client
 		const body = `{"wait":"1m"}`
 		if _, err := fmt.Fprintf(client, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", acquirePath, len(body), body); err != nil {
 			t.Fatal(err)
@@ -58,6 +57,5 @@ func loseGrants(t *testing.T, start func(Service) *node, dial func(addr string) 
 		case <-time.After(time.Minute):
 			t.Fatal("the grant stays")
 		}
-		n.stop()
 	}
 }

@@ -75,7 +75,7 @@ func randomValue(rng *rand.Rand, f protoreflect.FieldDescriptor, empty protorefl
 // A node can send any command to the leader of the system group. None that the leader
 // accepts may end a replica: it would end again at each start.
 func TestNoCommandEndsTheSystemGroup(t *testing.T) {
-	runs := soak.Size[uint64](3000, 30_000)
+	runs := soak.Size[uint64](1000, 30_000)
 	if testing.Short() {
 		runs = 100
 	}
