@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -158,6 +159,21 @@ func writeFormat(t *testing.T) {
 		"release-all s2 delay=9s",
 		"acquire jobs/g2:pool:2/x+y+z s5 oneshot wait=9s attempt=1/90",
 		"acquire jobs/g1:slots:2/9,far/g3:pool:1/x+y s6 oneshot wait=9s attempt=1/91",
+		// Requests for any lock: granted and waiting, with and without a key.
+		"acquire jobs/a1,jobs/a2 y1 oneshot any",
+		"acquire jobs/a1,jobs/a2 y2 oneshot any key=k80",
+		"acquire jobs/a2,jobs/a1 y3 oneshot any wait=9s attempt=1/100 key=k81",
+		// Ranks: of a holder, of a superseded and a remaining waiter, of a free lock, and a cleared one.
+		"acquire jobs/r1 r1 oneshot rank=1 attempt=1/101 key=k82",
+		"acquire jobs/r1 r2 oneshot rank=3 wait=9s attempt=1/102 key=k83",
+		"acquire jobs/r1 r3 oneshot rank=4 wait=9s attempt=1/103 key=k84",
+		"acquire jobs/r2 r4 oneshot rank=5 attempt=1/104 key=k85",
+		"release jobs/r2 r4",
+		"acquire jobs/r3 r5 oneshot rank=6 attempt=1/105 key=k86",
+		"clear jobs/r3",
+		// A waiter whose lease is ended by force.
+		"acquire jobs/r1 f1 oneshot wait=9s attempt=1/106 key=k87",
+		"end f1 forced reason=dead",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -176,6 +192,14 @@ func writeFormat(t *testing.T) {
 			line += fmt.Sprint(" index=", s.state.Counter())
 		}
 		s.command(line)
+	}
+	withJWT := s.build(parseCall(t, "create j1"))
+	withJWT.GetCreateLease().New.MadeWithJwt = true
+	commands := []*leasepb.Command{withJWT, ageCommand(time.Second, s.state.clock.lastSerial), copiedKey(t)}
+	for _, cmd := range commands {
+		if r := s.applied(uint64(len(s.log["a"])+1), cmd).Result; r.Code != leasepb.Code_OK {
+			t.Fatalf("%T: %v", cmd.Op, r)
+		}
 	}
 	for _, cmd := range commandsBeyondTheKeyBudget() {
 		s.log["a"] = append(s.log["a"], cmd)
@@ -208,6 +232,14 @@ func writeFormat(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// copiedKey returns the first page of a stream of keys, whose move has yet to freeze its range.
+func copiedKey(t *testing.T) *leasepb.Command {
+	from := newScript(t)
+	from.command("own ahead")
+	from.command("acquire ahead/x a oneshot key=k")
+	return copyCommand(from.state.recordsToCopy(parseCall(t, "freeze 105 ahead").move(), 1, 0))
 }
 
 // A command that needs a newer version stops the replica. A snapshot of a state in which

@@ -91,6 +91,16 @@ func writeSystemFormat(t *testing.T) {
 		Grant: &shardpb.AccessGrant{Name: "spiffe://ci", Rules: []string{"lock:jobs"}}, Secure: true,
 	}}}))
 
+	issuer := &shardpb.AccessIssuer{
+		Name: "ci", Url: "https://ci.example", Audience: "lockd", NameClaim: "sub", RenewBySecret: true,
+	}
+	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Format: lease.Format, Op: &shardpb.SystemCommand_ChangeAccess{
+		ChangeAccess: &shardpb.ChangeAccess{Issuer: issuer},
+	}}))
+	if issuers := c.sys.State.GetAccess().GetIssuers(); len(issuers) != 1 || !issuers[0].RenewBySecret {
+		t.Fatalf("issuers %v, want %v", issuers, issuer)
+	}
+
 	for number := range uint64(2) {
 		c.entry(rotatingLeaseKey(number+1, byte(number)))
 	}
@@ -99,6 +109,12 @@ func writeSystemFormat(t *testing.T) {
 	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_RaiseLongestTtl{RaiseLongestTtl: &shardpb.RaiseLongestTTL{TtlMs: 1, CountedAll: true}}}))
 
 	c.entry(shardpb.MustMarshal(NewLeaderPin(2)))
+	left := &shardpb.CheckpointCountdowns{
+		Pins: []*shardpb.LeaderPin{{Number: c.sys.State.LeaderPins[0].Number, LeftMs: 1000}},
+	}
+	c.entry(shardpb.MustMarshal(&shardpb.SystemCommand{
+		Format: lease.Format, Op: &shardpb.SystemCommand_CheckpointCountdowns{CheckpointCountdowns: left},
+	}))
 
 	_, token := testToken(1, "ci", "read")
 	for _, at := range []time.Duration{0, time.Minute} { // the second one is a retry

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"lockd/internal/testing/manual"
 	"lockd/lease"
 )
 
@@ -52,6 +54,12 @@ var goldenChecksums = map[string]string{
 	"lease/testdata/formats/5.tests.json.gz":                "fa6e61b4d5eb2161101a46ef00af1449",
 	"sharding/systemgroup/testdata/formats/4.tests.json.gz": "4226213689fa452a6ebb6ec7f3651156",
 	"sharding/systemgroup/testdata/formats/5.tests.json.gz": "963941a2c7a342fdb506367ab672905e",
+	"lease/testdata/formats/7.log":                          "6a27fe8bdfcae7c3adfc413dad78cbee",
+	"lease/testdata/formats/7.snapshot":                     "5a0baa823e90aa4eda986147a41d0bef",
+	"lease/testdata/formats/7.tests.json.gz":                "4e6507f2dba379ba7758343db328244a",
+	"sharding/systemgroup/testdata/formats/7.log":           "19472097dac4a04e2ca4a10b522c4f17",
+	"sharding/systemgroup/testdata/formats/7.snapshot":      "0d6115c551f47627b5e3310bb8e5e8de",
+	"sharding/systemgroup/testdata/formats/7.tests.json.gz": "38802833b8058dc69d8bfda65adfce20",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
@@ -68,9 +76,13 @@ func TestGoldenFilesAreUnchanged(t *testing.T) {
 	}
 }
 
-// Only the newest format may be unreleased.
-func TestEarlierFormatsHaveChecksums(t *testing.T) {
-	for format := 1; format < lease.Format; format++ {
+// Only the newest format may be unreleased, and only while the version says so.
+func TestReleasedFormatsHaveChecksums(t *testing.T) {
+	newest := lease.Format
+	if strings.Contains(manual.Read(t, "cmd/lockd/version.go"), `-dev"`+"\n") {
+		newest--
+	}
+	for format := 1; format <= newest; format++ {
 		for _, dir := range []string{"lease", "sharding/systemgroup"} {
 			for _, kind := range []string{"log", "snapshot"} {
 				if path := fmt.Sprintf("%s/testdata/formats/%d.%s", dir, format, kind); goldenChecksums[path] == "" {

@@ -28,7 +28,10 @@ var (
 	capturedTests = flag.String("upgrade.tests", "^Test", "the tests whose commands the releases get")
 )
 
-const recorderDir = "internal/testing/recording"
+const (
+	recorderDir = "internal/testing/recording"
+	player      = "lockd/" + recorderDir + "/player"
+)
 
 // testReleasesAgree gives the commands of today's tests to the code of each release, and replays the resulting logs
 // with today's code. So the test of a fix also shows whether the fix lacks an old rule.
@@ -37,6 +40,9 @@ func testReleasesAgree(t *testing.T, tests instrumentedTests) {
 	runCommand(t, tests.command(t, "CAPTURE_FILE="+path,
 		"-test.run", *capturedTests+"|FuzzWriteCapture", "-test.skip", tests.uncaptured))
 	captured := readLogs(t, path)
+	if *recordedName != "" {
+		t.Run("current", func(t *testing.T) { recordCurrent(t, tests.groupKind, path) })
+	}
 	for _, v := range slices.Backward(versions) {
 		if v.format >= tests.firstPlayed {
 			t.Run(v.name, func(t *testing.T) {
@@ -47,6 +53,14 @@ func testReleasesAgree(t *testing.T, tests instrumentedTests) {
 	}
 }
 
+// recordCurrent stores what today's code does with the captured commands. It freezes the format for a release, whose
+// commit does not exist yet.
+func recordCurrent(t *testing.T, k groupKind, captured string) {
+	played := filepath.Join(t.TempDir(), "played")
+	runCommand(t, exec.Command("go", "run", player, fmt.Sprint("-format=", lease.Format), k.name, captured, played))
+	store(t, k, lease.Format, readLogs(t, played))
+}
+
 func testReleaseAgrees(t *testing.T, k groupKind, v version, logs []recording.Log) {
 	if v.format < lease.Format {
 		logs = k.possibleIn(t, v, logs)
@@ -55,7 +69,7 @@ func testReleaseAgrees(t *testing.T, k groupKind, v version, logs []recording.Lo
 	input, released, replayed := dir+"/input", dir+"/released", dir+"/replayed"
 	writeLogs(t, input, logs)
 	outcomes := fmt.Sprint("-outcomes=", v == versions[len(versions)-1])
-	source, player := proc.CommitSource(t, v.commit), "lockd/"+recorderDir+"/player"
+	source := proc.CommitSource(t, v.commit)
 	earlyEnds := runCommand(t, exec.Command("go", "run", "-C", source, "-overlay", playerOverlay(t, source, v), player,
 		fmt.Sprint("-format=", v.format), outcomes, k.name, input, released))
 	want := readLogs(t, released)
@@ -64,7 +78,7 @@ func testReleaseAgrees(t *testing.T, k groupKind, v version, logs []recording.Lo
 		t.Fatalf("the release has applied too few entries:\n%s", earlyEnds)
 	}
 	if *recordedName != "" {
-		store(t, fmt.Sprintf("%s/testdata/formats/%d.%s.json.gz", k.dir, v.format, *recordedName), readLogs(t, released))
+		store(t, k, v.format, readLogs(t, released))
 	}
 	earlyEnds = runCommand(t, exec.Command("go", "run", player, outcomes, k.name, released, replayed))
 	for i, got := range readLogs(t, replayed) {
@@ -150,7 +164,8 @@ func (k groupKind) decode(t *testing.T, e recording.Entry) proto.Message {
 }
 
 // store writes a golden file. It omits the outcomes, because a later version may correct a result.
-func store(t *testing.T, name string, logs []recording.Log) {
+func store(t *testing.T, k groupKind, format int64, logs []recording.Log) {
+	name := fmt.Sprintf("%s/testdata/formats/%d.%s.json.gz", k.dir, format, *recordedName)
 	path := inRepository(t, name)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("%s is never replaced: choose another name for -upgrade.record", name)
