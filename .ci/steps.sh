@@ -112,6 +112,17 @@ unpack_node_types() {
   mkdir -p /opt/node-types && cp -r "$logs/nodejs/usr/share/nodejs/@types/node" /opt/node-types/
 }
 
+# test_files prints the test files outside test/ that have a line matching an expression.
+test_files() { grep -rlE --include='*_test.go' "$1" . | grep -v '^\./test/'; }
+# packages_of and tests_of read a list of test files. They print the packages, and a pattern for -run.
+packages_of() { xargs dirname | sort -u; }
+tests_of() { printf '^(%s)$' "$(xargs grep -hoP '^func \KTest\w+' | paste -sd '|')"; }
+
+# Concurrent tests that take too long under the race detector for .ci/run, and their packages.
+# shellcheck disable=SC2034 # the scripts that source this file use them
+long_race_tests='^Test(LeaseBehavesTheSameInEveryGroup|CertificatesAreRenewedUnderLoad)$' \
+  long_race_packages=(./internal/testing/virtual ./sharding)
+
 # race_tests runs "go test -race" with the given flags on the packages from its input.
 #
 # The race detector of Go 1.26 can crash in tests with synctest (https://go.dev/issue/78156). If that is all that went

@@ -45,7 +45,9 @@ func TestStateMachines(t *testing.T) {
 			t.Parallel()
 			tests := instrument(t, k)
 			t.Run("releases", func(t *testing.T) { testReleasesAgree(t, tests) })
-			t.Run("rules", func(t *testing.T) { testOldRulesAreNeeded(t, tests) })
+			if *runsAll {
+				t.Run("rules", func(t *testing.T) { testOldRulesAreNeeded(t, tests) })
+			}
 		})
 	}
 }

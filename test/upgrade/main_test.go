@@ -17,7 +17,7 @@ import (
 )
 
 var runsAll = flag.Bool("upgrade.all", soak.Enabled(),
-	"run all combinations of version, cluster size, shutdown, snapshots and restore")
+	"run all combinations of version, cluster size, shutdown, snapshots and restore, and switch off each old rule")
 
 // version is a commit whose data must stay readable.
 type version struct {
