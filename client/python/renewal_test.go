@@ -23,8 +23,8 @@ func TestFailingLeaseDelaysNoOther(t *testing.T) {
 	var together, healthyAlone, retriesElsewhere atomic.Int64
 	newNode := func(isFirst bool) string {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasSuffix(r.URL.Path, "/acquire") { // such a promise is renewed after a tenth of the TTL
-				fmt.Fprintf(w, `{"lease":%q,"token":1,"expires_in_ms":6000}`, strings.Split(r.URL.Path, "/")[3])
+			if strings.HasSuffix(r.URL.Path, "/acquire") {
+				fmt.Fprintf(w, `{"lease":%q,"token":1,"expires_in_ms":9000}`, strings.Split(r.URL.Path, "/")[3])
 				return
 			}
 			var request api.KeepaliveRequest

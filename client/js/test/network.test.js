@@ -24,8 +24,7 @@ test("a lease that fails is retried alone at another node", async (t) => {
     const { locks, leases } = await json(request);
     if (!leases) {
       const grants = locks.map((name) => ({ ...name, token: 1 }));
-      // Such a short promise is renewed after a tenth of the TTL.
-      response.end(JSON.stringify({ lease: locks[0].namespace, grants, expires_in_ms: 6000 }));
+      response.end(JSON.stringify({ lease: locks[0].namespace, grants, expires_in_ms: 9000 }));
       return;
     }
     keepalives.push(`${node}: ${leases.sort()}`);
