@@ -370,3 +370,15 @@ func TestR37RoomLeavesWithTheKeys(t *testing.T) {
 		}
 	}
 }
+
+// Only the leader knows how much time has passed (R-time).
+func TestR37OnlyTheLeaderAdvancesTheClock(t *testing.T) {
+	g := newAgingGroup(t, Format, nil)
+	for _, term := range []uint64{0, 2} {
+		cmd := ageCommand(time.Hour, 0)
+		cmd.Term = term
+		if r := g.Apply(1, 1, cmd).Result; r.Code != leasepb.Code_DROPPED || g.clock.now != 0 {
+			t.Errorf("a command of term %d in term 1: %v, and the clock is at %v", term, r, g.clock.now)
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"lockd/lease/leasepb"
 )
@@ -289,7 +290,11 @@ func TestCheckSeesWrongCounts(t *testing.T) {
 		"an endless wait":                     func(s *State) { requestOf(s).attempts[0].waitMillis = maxDurationMillis + 1 },
 		"an attempt twice":                    func(s *State) { requestOf(s).attempts[0].attemptID = requestOf(s).attempts[1].attemptID },
 		"an attempt without its key":          func(s *State) { requestOf(s).attempts[1].keyHash = nil },
-		"no attempts":                         func(s *State) { requestOf(s).attempts = nil },
+		"a request for a lock without an entry": func(s *State) {
+			r := requestOf(s)
+			r.requestedLocks = append(r.requestedLocks, requestedLock{lock: lockName{"jobs", "unknown"}})
+		},
+		"no attempts": func(s *State) { requestOf(s).attempts = nil },
 		"too many attempts": func(s *State) {
 			for n := range uint64(maxAttemptsPerRequest) {
 				requestOf(s).attempts = append(requestOf(s).attempts, trackedAttempt{attemptID: AttemptID{Boot: 9, Number: n}, waitMillis: 1})
@@ -534,4 +539,18 @@ func TestNinthFlagIsRefused(t *testing.T) {
 		}
 	}()
 	new(snapshotCodec).codeFlags(slices.Repeat([]*bool{new(true)}, 9)...)
+}
+
+// After a failover, the coordinator continues with the age and the patience of the stored round.
+func TestSnapshotKeepsTheRoundOfATransaction(t *testing.T) {
+	s := newScript(t)
+	s.command("own jobs")
+	s.command("acquire jobs/x,far/y a oneshot wait=9s attempt=1/1")
+	want := Round{Kind: leasepb.RoundKind_ROUND_WALK, Age: 3 * time.Second, Patience: 5 * time.Second}
+	stored, _ := s.state.transactions.Min()
+	stored.round = want
+	s.snapshot()
+	if restored, _ := s.state.transactions.Min(); restored.round != want {
+		t.Errorf("round %+v, want %+v", restored.round, want)
+	}
 }
