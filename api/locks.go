@@ -324,6 +324,7 @@ type WaitHolder struct {
 	// leader knows it.
 	HeardMillis     *int64 `json:"heard_ms,omitzero"`
 	ExpiresInMillis int64  `json:"expires_in_ms,omitzero"` // 0 if not known
+	TTLMillis       int64  `json:"ttl_ms,omitzero"`        // 0 if not known
 }
 
 // DeadlockedLease is a lease in a deadlock, with the lock for which it waits.

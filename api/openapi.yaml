@@ -2073,6 +2073,7 @@ components:
               held_ms: {type: integer, format: int64, minimum: 0}
               heard_ms: {$ref: "#/components/schemas/MillisHeard"}
               expires_in_ms: {type: integer, format: int64, minimum: 1, description: The time that is left of its lease. Absent if unknown.}
+              ttl_ms: {type: integer, format: int64, minimum: 1, description: The TTL of its lease. Absent if unknown.}
         behind_count: {type: integer, format: int64, minimum: 0, description: All holders of the lock.}
         reserved: {type: boolean, description: Present if a multi-lock or a forced release has reserved the lock.}
         closed_for_ms: {type: integer, format: int64, minimum: 1, description: Present while a lock-delay keeps the lock closed.}

@@ -105,7 +105,7 @@ func (r *Router) addLastSigns(ctx context.Context, waits []*leasepb.LockView) {
 	for i, home := range homes {
 		if home != nil {
 			for _, h := range holders[ids[i]] {
-				h.HeardMs, h.ExpiresInMs = home.HeardMs, home.ExpiresInMs
+				h.HeardMs, h.ExpiresInMs, h.TtlMs = home.HeardMs, home.ExpiresInMs, home.TtlMs
 			}
 		}
 	}
@@ -134,7 +134,8 @@ func waitOf(v *leasepb.LockView, nowMillis int64) api.Wait {
 	}
 	for _, h := range v.Holders {
 		wait.Behind = append(wait.Behind, api.WaitHolder{
-			LeaseID: lease.IDFromBytes(h.Lease).String(), Owner: h.Owner, HeldMillis: max(0, nowMillis-h.AtUnixMs), HeardMillis: h.HeardMs, ExpiresInMillis: max(0, h.ExpiresInMs),
+			LeaseID: lease.IDFromBytes(h.Lease).String(), Owner: h.Owner, HeldMillis: max(0, nowMillis-h.AtUnixMs),
+			HeardMillis: h.HeardMs, ExpiresInMillis: max(0, h.ExpiresInMs), TTLMillis: h.TtlMs,
 		})
 	}
 	return wait

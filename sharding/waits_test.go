@@ -65,6 +65,8 @@ func testDeadlockOverSeveralGroups(t *testing.T) {
 	for _, w := range v.Waits {
 		if len(w.Behind) != 1 || w.Behind[0].HeardMillis == nil || time.Duration(*w.Behind[0].HeardMillis)*time.Millisecond > time.Since(began) {
 			t.Errorf("a wait is %+v", w)
+		} else if ttl := w.Behind[0].TTLMillis; ttl != 60_000 {
+			t.Errorf("the holder of %v has a TTL of %d ms, want 60,000", w.LockName, ttl)
 		}
 	}
 	count := 0

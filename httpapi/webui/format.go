@@ -1,6 +1,7 @@
 package webui
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"strings"
@@ -103,12 +104,13 @@ func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
 	return newLastSign(*l.HeardMillis, ttl.Milliseconds()), nil
 }
 
-// lastSignOf is lastSignOfLease for a lease that was not read. It assumes the longest TTL that the lease can have.
-func lastSignOf(heardMillis *int64, expiresInMillis int64) *lastSign {
-	if heardMillis == nil {
+// lastSignOf is lastSignOfLease for a holder in the list of waits. An older leader omits the TTL, and the longest one
+// that the lease can have is assumed.
+func lastSignOf(h api.WaitHolder) *lastSign {
+	if h.HeardMillis == nil {
 		return nil
 	}
-	return newLastSign(*heardMillis, *heardMillis+expiresInMillis)
+	return newLastSign(*h.HeardMillis, cmp.Or(h.TTLMillis, *h.HeardMillis+h.ExpiresInMillis))
 }
 
 func newLastSign(heardMillis, ttlMillis int64) *lastSign {

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"lockd/api"
 	"lockd/internal/capacity"
@@ -33,8 +32,6 @@ type nowContent struct {
 type awaitedLock struct {
 	api.Wait
 	OtherWaits int // for the same lock, as far as the answer has them
-	// Holder is the lease of the first holder, whose TTL the wait lacks. It is nil if it was not read.
-	Holder *api.LeaseState
 }
 
 // deadlock is a circle of leases. Each waits for a lock of the next one.
@@ -104,22 +101,8 @@ func (c *nowContent) addWaits(rest restCaller, waits *api.Waits) {
 	for _, l := range locks[min(len(locks), shownAwaitedLocks):] {
 		c.More += 1 + int64(l.OtherWaits)
 	}
-	rest.addHolderLeases(locks[:min(len(locks), shownAwaitedLocks)])
 	if len(c.First.Behind) > 0 {
 		c.Metadata = rest.holderMetadata(c.First.LockName, c.First.Behind[0].LeaseID)
-	}
-}
-
-func (c restCaller) addHolderLeases(locks []awaitedLock) {
-	began := time.Now()
-	for i := range locks {
-		if len(locks[i].Behind) == 0 || time.Since(began) > maxLeaseReadTime {
-			continue
-		}
-		lease, _, err := c.readLease(locks[i].Behind[0].LeaseID)
-		if err == nil { // else the lease has just ended, or the visitor may not read it
-			locks[i].Holder = lease
-		}
 	}
 }
 

@@ -1,6 +1,8 @@
 package webui
 
 import (
+	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -9,19 +11,22 @@ import (
 func TestSilenceIsJudgedByTheTTL(t *testing.T) {
 	const heard, silent, dead = `class="alive"`, `class="quiet">silent for`, "probably dead"
 	for _, tt := range []struct {
-		name, ttl          string
-		silence, expiresIn int64 // seconds
-		want               string
+		name                    string
+		ttl, silence, expiresIn int64 // seconds
+		want                    string
 	}{
-		{"a client that renews", "30s", 10, 20, heard},
-		{"a client that has missed a renewal", "30s", 16, 14, silent},
-		{"a script in a long step", "900s", 890, 10, silent},
-		{"a client with a hold", "30s", 10, 3000, heard},
-		{"a client with a hold that has missed a renewal", "30s", 16, 3000, silent},
-		{"a dead client with a hold", "30s", 31, 3000, dead},
+		{"a client that renews", 30, 10, 20, heard},
+		{"a client that has missed a renewal", 30, 16, 14, silent},
+		{"a script in a long step", 900, 890, 10, silent},
+		{"a client with a hold", 30, 10, 3000, heard},
+		{"a client with a hold that has missed a renewal", 30, 16, 3000, silent},
+		{"a dead client with a hold", 30, 31, 3000, dead},
 	} {
 		f := newLeaseREST(t)
-		f.whole.TTL, f.whole.HeardMillis, f.whole.ExpiresInMillis = tt.ttl, new(tt.silence*1000), tt.expiresIn*1000
+		f.whole.TTL = fmt.Sprint(tt.ttl, "s")
+		f.whole.HeardMillis, f.whole.ExpiresInMillis = new(tt.silence*1000), tt.expiresIn*1000
+		h := &f.waits.Waits[0].Behind[0]
+		h.TTLMillis, h.HeardMillis, h.ExpiresInMillis = tt.ttl*1000, f.whole.HeardMillis, f.whole.ExpiresInMillis
 		paths := []string{"/ui/", lockPage, "/ui/leases/a1", "/ui/locks?search=host&leases_after=a0", hostPage}
 		for _, path := range paths {
 			_, html := visit(t, f, httptest.NewRequest("GET", path, nil))
@@ -32,6 +37,19 @@ func TestSilenceIsJudgedByTheTTL(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A lease can have 10,000 locks, and the page shows 25 holders at each refresh.
+func TestNowReadsNoLease(t *testing.T) {
+	f := newFakeREST(t)
+	rest := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/leases") {
+			t.Errorf("the page reads %s", r.URL)
+		}
+		f.ServeHTTP(w, r)
+	})
+	_, html := visit(t, rest, httptest.NewRequest("GET", "/ui/", nil))
+	mustContain(t, html, "silent for")
 }
 
 func TestNowDoesNotPresumeASilentHolderDead(t *testing.T) {

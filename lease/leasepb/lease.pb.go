@@ -6403,6 +6403,7 @@ type Holder struct {
 	IsFenced      bool                   `protobuf:"varint,10,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`           // the lease is from a backup and cannot be renewed (R26); known only in its home group
 	Slots         []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"`                          // ascending; only if the holder has asked for slots
 	Resources     []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                          // the names of the slots, if the lock has a pool
+	TtlMs         int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; only in lists, and 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6519,6 +6520,13 @@ func (x *Holder) GetResources() []string {
 		return x.Resources
 	}
 	return nil
+}
+
+func (x *Holder) GetTtlMs() int64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
 }
 
 type Waiter struct {
@@ -7658,7 +7666,7 @@ const file_lease_proto_rawDesc = "" +
 	"\n" +
 	"at_unix_ms\x18\b \x01(\x03R\batUnixMs\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresources\"\x88\x03\n" +
+	"\tresources\x18= \x03(\tR\tresources\"\x9f\x03\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12(\n" +
@@ -7673,7 +7681,8 @@ const file_lease_proto_rawDesc = "" +
 	"\tis_fenced\x18\n" +
 	" \x01(\bR\bisFenced\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresourcesB\v\n" +
+	"\tresources\x18= \x03(\tR\tresources\x12\x15\n" +
+	"\x06ttl_ms\x18d \x01(\x03R\x05ttlMsB\v\n" +
 	"\t_heard_ms\"\xa7\x03\n" +
 	"\x06Waiter\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x14\n" +
