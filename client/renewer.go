@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/bits"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -388,7 +389,8 @@ func (r *leaseRenewer) planRetries(
 // backOff sets the time of a lane's next attempt. r.mu is held.
 func (r *leaseRenewer) backOff(lane *renewalLane, now, ttl time.Duration, err error) {
 	lane.failures++
-	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), ttl/retryPauses)
+	// With a fixed limit, clients would retry in step, and a round robin could send one to the same node each time.
+	lane.retryAt = now + min(r.client.pauseAfter(lane.failures, err), rand.N(ttl/retryPauses+1))
 }
 
 // applyResult applies the answer about one lock. It returns an error if the keepalive

@@ -2379,7 +2379,8 @@ class _Renewer(_Keeper):
             error = LockdError("the answer to the keepalive names other leases")
         with self.client._changed:
             now, nodes, failing_lane = _clock(), self.client._nodes, self.lanes[batch[0]._ttl_class, True]
-            lane.is_renewing, lane.retry_at = False, now + batch[0]._want.ttl / 30
+            # With a fixed pause, clients would retry in step, and a round robin could keep sending one to a bad node.
+            lane.is_renewing, lane.retry_at = False, now + _random.uniform(0, batch[0]._want.ttl / 30)
             position = nodes.index(request.node) if request.node in nodes else -1  # DNS may have dropped it
             next_node = nodes[(position + 1) % len(nodes)]
             for grant in batch:

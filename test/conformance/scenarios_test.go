@@ -4,6 +4,7 @@ package conformance
 
 import (
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -27,6 +28,7 @@ var scenarios = []scenario{
 	{name: "contention", run: contention},
 	{name: "lost-acquire-response", run: lostAcquireResponse},
 	{name: "lost-keepalive-responses", run: lostKeepaliveResponses},
+	{name: "mostly-failing-balancer", run: mostlyFailingBalancer, isForLibraries: true},
 	{name: "lost-release", run: lostRelease},
 	{name: "one-node-hangs", run: oneNodeHangs},
 	{name: "all-nodes-hang", run: allNodesHang},
@@ -110,6 +112,24 @@ func lostKeepaliveResponses(s *scene) {
 	s.injectInTurn("keepalive", dropResponse, dropResponse)
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
 	s.requireKept(call, s.lock)
+	s.release(call, s.lock)
+}
+
+// In a partition, a balancer sends each retry to some node, and most nodes may be unable to serve it. The client needs
+// more attempts than pauses of a thirtieth of the TTL would allow.
+func mostlyFailingBalancer(s *scene) {
+	const refusals, ttl = 24, 2 * shortTTL
+	var keepalives atomic.Int64
+	s.proxy.inject(func(r request, forward handler) (response, error) {
+		if r.is("keepalive") && keepalives.Add(1) <= refusals {
+			return errorPage(http.StatusServiceUnavailable), nil
+		}
+		return forward(r)
+	})
+	call := s.acquire(s.startClient(ttl), adapter.Forever, s.lock)
+	s.await("a keepalive is served, or the client gives up", func() bool {
+		return keepalives.Load() > refusals || call.IsDone()
+	})
 	s.release(call, s.lock)
 }
 

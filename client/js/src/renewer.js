@@ -244,8 +244,10 @@ class Renewer {
     const { nodes } = this.transport;
     lane.node = nodes.after(failedNode);
     lane.failuresInRow++;
-    // In a partition, a balancer may send most retries to nodes that cannot serve them.
-    lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), this.ttlMs / 30);
+    // In a partition, a balancer may send most retries to nodes that cannot serve them. With a fixed limit, clients
+    // would retry in step, and a round robin could send one to the same node each time.
+    const limitMs = (Math.random() * this.ttlMs) / 30;
+    lane.retryAt = now() + Math.min(pauseAfter(lane.failuresInRow, nodes.size, retryAfterMs), limitMs);
   }
 }
 
