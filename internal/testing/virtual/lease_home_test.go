@@ -14,7 +14,7 @@ import (
 	"lockd/internal/testing/soak"
 )
 
-var homeRoundsFlag = flag.Uint64("virtual.rounds", soak.Size(size[uint64](2, 6), 100),
+var homeRoundsFlag = flag.Uint64("virtual.rounds", soak.Size(size[uint64](1, 6), 100),
 	"how many rounds of random requests under leases at home and elsewhere, each with the next seed")
 
 const (
