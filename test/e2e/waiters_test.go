@@ -1,4 +1,4 @@
-//go:build slow || soak
+//go:build slow || soak || browser
 
 package e2e
 
