@@ -346,6 +346,11 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 		}
 		err = nil
 	}
+	if errors.Is(err, errTooLate) && now-answer.sentAt >= minRetryPause {
+		// A pause would use up the rest of the lease. The request was slow enough to stand for one.
+		a.nextRequest.Reset(0)
+		return nil, nil
+	}
 	a.planRetry(err, now-answer.sentAt > callTimeout)
 	return nil, nil
 }

@@ -304,6 +304,27 @@ func TestWarningNamesLateGrants(t *testing.T) {
 	})
 }
 
+// The lease of a late grant keeps running, so the retry must not wait for the backoff of earlier failures.
+func TestLateGrantIsRetriedImmediately(t *testing.T) {
+	for took, wantsPause := range map[time.Duration]bool{200 * time.Millisecond: false, time.Millisecond: true} {
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			f.answer = func(r *fakeRequest) any {
+				if r != f.sent("acquire")[0] {
+					return grantFor(DefaultTTL)
+				}
+				time.Sleep(took)
+				return grantFor(time.Millisecond)
+			}
+			if _, err := c.Lock(t.Context(), Exclusive("jobs/nightly")); err != nil {
+				t.Fatal(err)
+			}
+			if pause := f.sent("acquire")[1].sentAt - took; (pause > 0) != wantsPause {
+				t.Errorf("paused for %v after a request of %v", pause, took)
+			}
+		})
+	}
+}
+
 // A grant whose answer comes after the lease has expired does not count. The client asks
 // again, and then under a new key, as the old one stands for the lost grant.
 func TestLateGrantAnswer(t *testing.T) {

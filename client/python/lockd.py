@@ -81,6 +81,7 @@ _MAX_UNCONFIRMED = 90  # well below the two minutes for which a cluster remember
 _SHORT_REQUEST_WAIT = 10
 _COPY_WAIT = 0.1  # see _Wait; if the copy arrives first, it keeps the place until the original does
 _WATCH_WAIT = 10  # a node that hangs can hide a change for this long
+_MIN_PAUSE = 0.05  # between retries; see _pause_after
 _HANDOVER_PAUSE = 0.2  # between retries once the successor of a waiting request is due
 _MAX_HELD_LEASES = 16  # that one request may name
 _MAX_TTL = 24 * 3600
@@ -2053,7 +2054,8 @@ class _Acquisition(_Job):
         self.open_requests.remove(request)
         if not self.open_requests:
             self.end_turn(answer)
-        if isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now):
+        is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now)
+        if is_too_late:
             answer = LockdError("the grant arrived too late to be relied on")
             answer._is_retryable = True  # a retry shows whether the grant still stands, and has a later deadline
         if isinstance(answer, dict):
@@ -2071,6 +2073,10 @@ class _Acquisition(_Job):
             self.note_error(request, answer, now)
         if self.refusal and self.plan.is_over(request.sent_at, now):
             raise self.refusal
+        if is_too_late and now - request.sent_at >= _MIN_PAUSE:
+            # A pause would use up the rest of the lease. The request was slow enough to stand for one.
+            self.set_timer("next request", now, self.send_in_turn)
+            return
         has_waited, is_held = now - request.sent_at > _CALL_TIMEOUT, answer is self.refusal
         is_last_open = len(self.open_requests) == 1 and self.plan.is_last(now)
         if (is_held or has_waited) and self.has_enough_requests() or is_held and is_last_open:
@@ -3010,7 +3016,7 @@ def _is_served(answer: "dict | Exception") -> bool:
 
 def _pause_after(failures: int) -> float:
     """Return a pause that grows with the failures in a row. Its random part keeps clients apart."""
-    return 0.05 * 2 ** min(failures, 5) * _random.uniform(0.5, 1)
+    return _MIN_PAUSE * 2 ** min(failures, 5) * _random.uniform(0.5, 1)
 
 
 def _parse_response(data: bytes, is_complete: bool) -> "tuple[http.client.HTTPResponse, bytes] | None":

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"lockd/api"
 	"lockd/internal/testing/proc"
@@ -66,4 +67,24 @@ healthy.check()
 	if together.Load() > 1 {
 		t.Errorf("%d keepalives had both leases", together.Load())
 	}
+}
+
+// The lease of a late grant keeps running, so the retry must not wait for the backoff of earlier failures.
+func TestLateGrantIsRetriedImmediately(t *testing.T) {
+	t.Parallel()
+	var acquires atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/acquire") && acquires.Add(1) == 1 {
+			time.Sleep(100 * time.Millisecond)
+			fmt.Fprint(w, `{"lease":"x","token":1,"expires_in_ms":1}`)
+			return
+		}
+		fmt.Fprint(w, `{"lease":"x","token":1,"expires_in_ms":600000}`)
+	}))
+	t.Cleanup(server.Close)
+	startNode(t).startWithAddrs(t, server.URL, `
+lockd._pause_after = lambda failures: 3600
+with lockd.Client(ttl=600).lock("jobs/nightly", wait=60) as lock:
+    lock.check()
+`).wantEnd()
 }

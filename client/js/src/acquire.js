@@ -6,7 +6,7 @@ const { now } = require("./clock");
 const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { Grant } = require("./grant");
-const { CALL_TIMEOUT_MS, isServed, pauseAfter } = require("./retry");
+const { CALL_TIMEOUT_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
 const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
 
@@ -250,6 +250,10 @@ class Acquisition {
     } else if (grant.isTooLate(outcome.body)) {
       // A retry shows whether the grant still stands, and has a later deadline.
       this.handleFailure(new Failure(node, 0, { detail: "the grant arrived too late to be relied on" }), sentAt);
+      if (!this.connections.aborted && now() - sentAt >= MIN_PAUSE_MS) {
+        // A pause would use up the rest of the lease. The request was slow enough to stand for one.
+        this.sendAt(now());
+      }
     } else {
       // These nodes have sat on an earlier request for a free lock.
       const overtaken = this.open.filter((other) => other.sentAt < sentAt && !outcome.body.waited_ms);

@@ -158,4 +158,6 @@ async function sendWithin(transport, request, timeoutMs, signal) {
   return outcome;
 }
 
-module.exports = { CALL_TIMEOUT_MS, HEDGE_DELAY_MS, isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin };
+module.exports = {
+  CALL_TIMEOUT_MS, HEDGE_DELAY_MS, MIN_PAUSE_MS, isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin,
+};

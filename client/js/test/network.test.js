@@ -119,3 +119,18 @@ test("a bounded wait fails early if the cluster stays closed for longer", async 
   await assert.rejects(client.request("a/b", { waitMs: 600000 }, assert.fail), { message: "lock a/b: restored" });
   assert.equal(requests, 2);
 });
+
+test("a grant that arrives too late is retried without a pause", async (t) => {
+  let isFirst = true;
+  const addrs = await startProxy(t, (request, body, response) => {
+    if (!isFirst) {
+      return false;
+    }
+    isFirst = false;
+    const grants = JSON.parse(body).locks.map((name) => ({ ...name, token: 1 }));
+    setTimeout(() => response.end(JSON.stringify({ lease: "x", grants, expires_in_ms: 1 })), 100);
+    return true;
+  });
+  t.mock.method(Math, "random", () => 1e6); // any pause would outlast the wait
+  assert.ok(await newClient(t, { addrs }).request(newName(), { waitMs: 60000 }, Boolean));
+});
