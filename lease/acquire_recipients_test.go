@@ -70,7 +70,7 @@ func TestR13FinalAcquireIsDecidedAtOnce(t *testing.T) {
 	two := acquireCommand(id, "x", 0)
 	two.GetAcquire().Locks = append(two.GetAcquire().Locks, farAcquire(id, "y").GetAcquire().Locks...)
 	for name, cmd := range map[string]*leasepb.Command{
-		"a wait": acquireCommand(id, "x", 9000), "another namespace": farAcquire(id, "x"), "two locks": two,
+		"a wait": acquireCommand(id, "x", 1), "another namespace": farAcquire(id, "x"), "two locks": two,
 	} {
 		cmd.GetAcquire().IsFinal = true
 		requireCode(t, name, s, cmd, leasepb.Code_INVALID)

@@ -109,3 +109,12 @@ func TestR36NoReserveInAnOlderFormat(t *testing.T) {
 		t.Error("a full group of format 6 has granted a lock")
 	}
 }
+
+func TestR36IntentsCountForTheirNamespace(t *testing.T) {
+	s := newScript(t)
+	s.commands("own far\nprepare 1 far/x a")
+	size := namespaceBytes + intentOf(s.state, "far", "x").sizeBytes()
+	if s.state.isNamespaceBelow("far", size) || !s.state.isNamespaceBelow("far", size+1) {
+		t.Errorf("a namespace with only an intent does not have %d bytes", size)
+	}
+}

@@ -258,3 +258,20 @@ func commandsBeyondTheKeyBudget() []*leasepb.Command {
 	}
 	return append([]*leasepb.Command{createCommand(id), acquireCommand(id, "beyond", 0)}, keyed...)
 }
+
+// These sizes decide which request a full table refuses, so all releases of a format must agree on them.
+func TestSizeOfAKeyCountsItsNames(t *testing.T) {
+	name := lockName{namespace: "jobs", lock: "nightly"}
+	for what, c := range map[string]struct {
+		key  keyRecord
+		want int64
+	}{
+		"a grant":            {keyRecord{lockEntries: []*lockEntry{{lock: name, owner: "ann"}}}, keyEntryBytes + 14},
+		"a lock not held":    {keyRecord{notHeldLocks: []lockName{name}}, 13},
+		"a remote namespace": {keyRecord{remoteNamespaces: []string{"far"}}, 4},
+	} {
+		if got := c.key.sizes().bytes - keyBytes; got != c.want {
+			t.Errorf("%s adds %d bytes, want %d", what, got, c.want)
+		}
+	}
+}

@@ -142,6 +142,25 @@ func newAgingPair(t *testing.T, format uint64, keys int) (from, to *agingGroup) 
 	return from, to
 }
 
+// A stream that outlived its move would keep a page in memory, and might collect changes without end.
+func TestR37StreamEndsWithItsMove(t *testing.T) {
+	m := agingMove(1)
+	for step, cmd := range map[string]*leasepb.Command{
+		"Purge": {Op: &leasepb.Command_Purge{Purge: &leasepb.Purge{Move: m}}},
+		"Thaw":  {Op: &leasepb.Command_Thaw{Thaw: &leasepb.Thaw{Move: m}}},
+	} {
+		from, _ := newAgingPair(t, Format, 10)
+		if from.recordsToCopy(m, 1, 0) == nil {
+			t.Fatal("no stream has begun")
+		}
+		from.freeze(m, true)
+		from.must(cmd)
+		if from.stream != nil {
+			t.Errorf("the stream is left after the %s", step)
+		}
+	}
+}
+
 func TestR37RetentionStartsAfterTheLeaderHasTheRecord(t *testing.T) {
 	g, _ := newAgingPair(t, Format, 1)
 	g.addLane(1)

@@ -443,6 +443,26 @@ func TestEncodeError(t *testing.T) {
 	}
 }
 
+// Encode neither holds the whole snapshot in memory, nor writes each record by itself.
+func TestEncodeWritesInPieces(t *testing.T) {
+	var sizes writeSizes
+	if err := loaded(500, 10).Snapshot().Encode(&sizes); err != nil {
+		t.Fatal(err)
+	}
+	isOdd := func(size int) bool { return size < writtenBytes || size > writtenBytes+1000 }
+	if len(sizes) < 3 || slices.ContainsFunc(sizes[:len(sizes)-2], isOdd) {
+		t.Errorf("%d writes of %d to %d bytes", len(sizes), slices.Min(sizes), slices.Max(sizes))
+	}
+}
+
+// writeSizes is a writer that records the size of each write.
+type writeSizes []int
+
+func (w *writeSizes) Write(b []byte) (int, error) {
+	*w = append(*w, len(b))
+	return len(b), nil
+}
+
 // failAfter is a writer that takes at most n bytes at a time, and returns err.
 type failAfter struct {
 	n   int
