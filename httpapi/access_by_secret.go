@@ -197,11 +197,16 @@ func (x *requestContext) judgeSecrets(r *http.Request, secrets []string) (caller
 	if !isRenewal {
 		caller, isFormerKnown = p.CallerRenewingBySecret(s.jwts.FormerName(p, bearerOf(r)))
 	}
+	// If the node lacks the JWT's key, the retry needs that key first. Its client would take "not found" for a loss.
+	awaitsKey := !isRenewal && matchesType[*api.UnavailableError](a.refusal)
 	for i, found := range makers {
 		maker, isAllowed := p.CallerRenewingBySecret(found.Name)
+		hasEnded := errors.Is(found.Err, lease.ErrLeaseNotFound)
 		switch {
-		case isFormerKnown && errors.Is(found.Err, lease.ErrLeaseNotFound):
+		case hasEnded && isFormerKnown:
 			a.verdicts[proven[i]] = nil
+		case hasEnded && awaitsKey:
+			a.verdicts[proven[i]] = a.refusal
 		case found.Err != nil:
 			a.verdicts[proven[i]] = found.Err
 		case p.Open: // its leases have no makers, and a request without the JWT would be served

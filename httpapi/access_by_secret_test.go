@@ -246,3 +246,17 @@ func TestR42RetryKeepsItsKey(t *testing.T) {
 		}
 	}
 }
+
+// The retry of a release has a valid JWT whose key the node lacks. lease_not_found would make its client report a loss.
+func TestR42RetryAwaitsTheKeyOfItsJWT(t *testing.T) {
+	t.Parallel() // the node waits for the issuer
+	f := newSecretFixture(t)
+	f.issuer.GoDown()
+	f.issuer.Rotate()
+	secret := secretOf(ofEndedLease, 0)
+	keyed := append([]string{idempotencyHeader, "k"}, bearer(f.issuer.Sign(nil))...)
+	batch := `{"operations":[` + releaseOpWith(secret) + "," + releaseOpWith(secretOf(ofJWT, 0)) + `]}`
+	wantCodes(t, f.ask("POST", "/v1/batch", batch, keyed...), "unavailable", "")
+	f.ask("POST", "/v1/leases/"+secret+"/keepalive", "", keyed[2:]...).wantStatus(http.StatusNotFound)
+	f.ask("DELETE", "/v1/leases/"+secret, "", keyed...).wantStatus(http.StatusServiceUnavailable)
+}
