@@ -3,6 +3,7 @@ package client_test
 import (
 	"bufio"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,6 +18,10 @@ import (
 // TestMain sets LOCKD_ADDR to a node that is ready. It is built before the tests, because with a cold cache that
 // takes longer than the examples wait for a response.
 func TestMain(m *testing.M) {
+	// The parallel tests wait for timers, so the number of cores is too low a default.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	os.Exit(runWithNode(m))
 }
 

@@ -72,6 +72,7 @@ func TestAWaitEndsWhenItsClientDisconnects(t *testing.T) {
 }
 
 func TestGrantThatCannotBeDeliveredIsReleased(t *testing.T) {
+	t.Parallel()
 	lock := `"locks":[{"namespace":"jobs","lock":"a"}]`
 	for name, test := range map[string]struct {
 		path, body string

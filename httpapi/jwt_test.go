@@ -60,6 +60,7 @@ func TestLargestJWTFitsInTheHeader(t *testing.T) {
 }
 
 func TestJWTOfAnUnreachableIssuerIsRetryable(t *testing.T) {
+	t.Parallel() // the node waits for the issuer
 	issuer := testissuer.New(t)
 	issuer.GoDown()
 	a := startWithIssuer(t, issuer).ask("GET", "/v1/cluster", "", bearer(issuer.Sign(nil))...)

@@ -270,6 +270,7 @@ var examples = map[string]example{
 // Every route and every status that the server sends is documented, the server sends
 // every documented one, and the responses match their schemas.
 func TestTheServerIsAsDocumented(t *testing.T) {
+	t.Parallel() // some refusals take half a second
 	d := readDocument(t)
 	documented := d.operations()
 	for _, rt := range everyRoute() {
