@@ -162,9 +162,16 @@ func TestWaitsLeaveConnectionsToHolders(t *testing.T) {
 			t.Fatalf("a wait too many: %+v", r)
 		}
 	}
-	answers := func(path string, body m) {
-		proc.Eventually(t, proc.Patience, path, func() bool { return proc.PostJSON(n.URL, path, body).StatusCode == 200 })
+	answers := func(path string, body m, key string) {
+		proc.Eventually(t, proc.Patience, path, func() bool {
+			r := proc.SendRequest(ctx, "POST", n.URL, path, body, key)
+			if r.StatusCode != 200 {
+				t.Logf("%s: status %d, code %q, error %v", path, r.StatusCode, r.ProblemCode, r.Err)
+			}
+			return r.StatusCode == 200
+		})
 	}
-	answers("/v1/leases/"+held.StringField("lease")+"/keepalive", m{})
-	answers(releasePath("jobs", "held"), m{"lease": held.StringField("lease")})
+	answers("/v1/leases/"+held.StringField("lease")+"/keepalive", m{}, "")
+	// Without a key, the retry of a release whose response was lost would find no lease.
+	answers(releasePath("jobs", "held"), m{"lease": held.StringField("lease")}, "release")
 }
