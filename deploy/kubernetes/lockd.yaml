@@ -38,7 +38,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lockd
-          image: lockd:v0.4.0-dev
+          image: lockd:v0.4.0
           imagePullPolicy: IfNotPresent
           env:
             - name: LOCKD_NAME
