@@ -43,6 +43,7 @@ func startEtcd(h *harness, o options) measuredServer {
 			"--quota-backend-bytes", strconv.Itoa(8<<30)) // nothing is compacted during a round
 		if s.ca != nil {
 			files := s.ca.issue(h, dir, name)
+			s.caFile = files.ca
 			cmd.Args = append(cmd.Args, "--cert-file", files.certificate, "--key-file", files.key,
 				"--peer-cert-file", files.certificate, "--peer-key-file", files.key,
 				"--peer-trusted-ca-file", files.ca, "--peer-client-cert-auth",

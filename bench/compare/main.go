@@ -73,7 +73,7 @@ func parseFlags() (o options) {
 	flag.StringVar(&o.baseline, "baseline", "", "`path` of an older lockd, whose nodes are measured with this client")
 	flag.StringVar(&o.etcd, "etcd", installed("etcd"), "`path` of etcd's binary; empty: etcd is not measured")
 	flag.StringVar(&o.redis, "redis", installed("redis-server"), "`path` of redis-server; empty: Redis is not measured")
-	flag.StringVar(&o.python, "python", installed("python3"), "`path` of Python; empty: its client is not measured")
+	flag.StringVar(&o.python, "python", installed("python3"), "`path` of Python; empty: its clients are not measured")
 	flag.DurationVar(&o.memoryDuration, "memory-duration", 10*time.Minute, "`time` of the measurement memory")
 	flag.IntVar(&o.memoryLocks, "memory-locks", 200_000, "`number` of held locks of the measurement memory")
 	flag.Float64Var(&o.scale.share, "scale-share", 0.1, "`share` of a core for each node of the measurement scale")
@@ -135,6 +135,7 @@ func compareServers(ctx context.Context, h *harness, o options) {
 	selected, err := selectMeasurements(o)
 	h.check(err)
 	h.check(o.writeVersions(os.Stderr))
+	h.check(o.omitEtcdWithoutLibrary(os.Stderr, selected))
 	if h.workDir == "" {
 		h.workDir = h.TempDir()
 		h.Cleanup(func() { os.RemoveAll(h.workDir) })

@@ -61,6 +61,11 @@ type measurement struct {
 
 func (m measurement) stage() stage { return stageOfWorkload[m.workload] }
 
+func (m measurement) isPython() bool {
+	w, _ := findLockWorkload(m.workload)
+	return w.isPython
+}
+
 func (m measurement) String() string { return m.workload + "/" + strconv.Itoa(m.clients) }
 
 // defaultMeasurements returns those of a run without --only. Measurements that a goal compares follow each other, so
@@ -90,7 +95,6 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
 	if w, found := findLockWorkload(workload); found && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
-		// Python is compared with one Go client only.
 		if !w.isHandOff && !w.isPython {
 			m.servers = append(m.servers, redisName)
 		}

@@ -3,6 +3,9 @@ package main
 import (
 	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -94,5 +97,32 @@ func TestOtherProgramsAreCheckedFirst(t *testing.T) {
 	err := options{redis: "/nonexistent/redis-server"}.writeVersions(&out)
 	if err == nil || !strings.Contains(err.Error(), "--redis") || !strings.Contains(out.String(), "etcd: not measured") {
 		t.Errorf("got %q and %v", out.String(), err)
+	}
+}
+
+func TestPythonWithoutTheLibraryOfEtcd(t *testing.T) {
+	for name, tt := range map[string]struct {
+		script, message string
+		measuresEtcd    bool
+	}{
+		"installed": {"echo 0.12.0", "python3-etcd3: 0.12.0\n", true},
+		"missing":   {"echo Traceback >&2; echo No module >&2; exit 1", "cannot import etcd3 (No module)", false},
+	} {
+		python := filepath.Join(t.TempDir(), "python")
+		if err := os.WriteFile(python, []byte("#!/bin/sh\n"+tt.script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		todo := []measurement{newMeasurement("python", 8, false), newMeasurement("pair", 1, false)}
+		var out strings.Builder
+		err := options{python: python, etcd: "etcd"}.omitEtcdWithoutLibrary(&out, todo)
+		if err != nil || !strings.Contains(out.String(), tt.message) {
+			t.Errorf("%s: got %q and %v, want %q", name, &out, err, tt.message)
+		}
+		if slices.Contains(todo[0].servers, etcdName) != tt.measuresEtcd || !slices.Contains(todo[0].servers, lockdName) {
+			t.Errorf("%s: Python measures %v", name, todo[0].servers)
+		}
+		if !slices.Contains(todo[1].servers, etcdName) {
+			t.Errorf("%s: the Go clients measure only %v", name, todo[1].servers)
+		}
 	}
 }

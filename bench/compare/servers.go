@@ -23,7 +23,7 @@ type measuredServer struct {
 
 	// These are empty with --open. The secrets are tokens or passwords: that of the workers, and that for the set-up.
 	ca                  *certificateAuthority
-	caFile              string // only for lockd's clients
+	caFile              string // for clients that take the CA as a file
 	secret, adminSecret string
 }
 

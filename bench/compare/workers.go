@@ -85,12 +85,12 @@ func workloadNamespaces(h *harness, c load.Config, s measuredServer, w lockWorkl
 
 func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 	switch s := r.server; {
+	case r.runner.isPython:
+		return startPythonClient(ctx, r.python, s)
 	case s.name == etcdName:
 		return newEtcdClient(s, r.runner.lockWorkload)
 	case s.name == redisName:
 		return newRedisClient(s)
-	case r.runner.isPython:
-		return startPythonClient(ctx, r.python, s)
 	default:
 		return goClient{s.newGoClient(s.secret)}, nil
 	}

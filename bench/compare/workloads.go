@@ -26,7 +26,7 @@ type lockWorkload struct {
 	commonLocks  int // how many locks all workers choose from; 0: each worker has its own
 	holdTime     time.Duration
 	isSeparate   bool // each worker has its own client
-	isPython     bool // lockd's clients are Python processes
+	isPython     bool // the clients are Python processes
 	// isHandOff excludes Redis. Without a queue, the worker that releases the lock would mostly get it again.
 	isHandOff bool
 }
