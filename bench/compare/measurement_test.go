@@ -19,13 +19,13 @@ func report(perSecond, p99 float64) *load.Report {
 			{Name: "pair", Count: 500, PerSecond: perSecond, P50: 1, P99: p99},
 			{Name: "acquire", Count: 500}, {Name: "release", Count: 500},
 		},
-		Servers: []load.ServerReport{{CPUSeconds: .01}, {CPUSeconds: .02}},
+		Servers: []load.ServerReport{{CPUSeconds: .01}, {CPUSeconds: .025}, {CPUSeconds: .005}},
 	}
 }
 
 func TestMedians(t *testing.T) {
 	f := computeMedians([]*load.Report{report(100, 9), report(300, 1), report(200, 5)})
-	want := medianFigures{perSecond: 200, p50: 1, p99: 5, clientCPU: 40, serverCPU: 60}
+	want := medianFigures{perSecond: 200, p50: 1, p99: 5, clientCPU: 40, serverCPU: 80, busiestCPU: 50}
 	if f != want {
 		t.Errorf("got  %+v\nwant %+v", f, want)
 	}
@@ -46,8 +46,8 @@ func TestResultsAreMarkdown(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, line := range []string{
-		"| `pair/1` | lockd (all) | 400 | 2.00 | 0.25 | 1.00 | 8.00 | 0 | 60 | 40 | 2.50 |",
-		"| `pair/1` | etcd | 200 | | | 1.00 | 2.00 | 0 | 60 | 40 | |",
+		"| `pair/1` | lockd (all) | 400 | 2.00 | 0.25 | 1.00 | 8.00 | 0 | 80 | 50 | 40 | 2.50 |",
+		"| `pair/1` | etcd | 200 | | | 1.00 | 2.00 | 0 | 80 | 50 | 40 | |",
 	} {
 		if !strings.Contains(out.String(), line+"\n") {
 			t.Errorf("no %q in\n%s", line, out.String())

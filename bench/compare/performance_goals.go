@@ -135,12 +135,7 @@ func meanWait(measurement string) measuredValue {
 
 // nodeCPUTime selects the CPU time of the busiest node in hundredths of a second.
 func nodeCPUTime(measurement, server string) measuredValue {
-	return measuredValue{measurement, server, func(r *load.Report) (highest float64) {
-		for _, s := range r.Servers {
-			highest = max(highest, 100*s.CPUSeconds)
-		}
-		return highest
-	}}
+	return measuredValue{measurement, server, func(r *load.Report) float64 { return 100 * busiestCPUSeconds(r) }}
 }
 
 func measuredTime(measurement, server string) measuredValue {

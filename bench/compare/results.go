@@ -13,6 +13,7 @@ import (
 type medianFigures struct {
 	perSecond, p50, p99, longest float64
 	serverCPU, clientCPU         float64 // microseconds
+	busiestCPU                   float64 // the part of serverCPU that the busiest process used
 }
 
 func medianOver(reports []*load.Report, value func(*load.Report) float64) float64 {
@@ -31,13 +32,22 @@ func computeMedians(reports []*load.Report) (f medianFigures) {
 	f.p99 = of(func(r *load.Report) float64 { return r.Operations[0].P99 })
 	f.longest = of(func(r *load.Report) float64 { return r.LongestMillis })
 	f.serverCPU = of(func(r *load.Report) float64 { return perOperation(r, 1e6*r.ServerCPUSeconds()) })
+	f.busiestCPU = of(func(r *load.Report) float64 { return perOperation(r, 1e6*busiestCPUSeconds(r)) })
 	f.clientCPU = of(func(r *load.Report) float64 { return perOperation(r, 1e6*r.ClientCPUSeconds) })
 	return f
 }
 
+// busiestCPUSeconds returns the CPU time of the server process that used the most.
+func busiestCPUSeconds(r *load.Report) (highest float64) {
+	for _, s := range r.Servers {
+		highest = max(highest, s.CPUSeconds)
+	}
+	return highest
+}
+
 const resultsHeader = "| measurement | server | per second | × etcd | × Redis | p50 ms | p99 ms | longest ms " +
-	"| CPU µs | client CPU µs | log entries |\n" +
-	"| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
+	"| CPU µs | busiest CPU µs | client CPU µs | log entries |\n" +
+	"| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
 
 // The markers around the part of the output that belongs in docs/performance.md.
 const (
@@ -102,9 +112,9 @@ func (r measurementResult) cells(m measurement, server string, reports []*load.R
 		}
 		return fmt.Sprintf("%.2f", f.perSecond/computeMedians(r.reports[other][0]).perSecond)
 	}
-	var serverCPU, entries string
+	var serverCPU, busiestCPU, entries string
 	if len(reports[0].Servers) > 0 {
-		serverCPU = fmt.Sprintf("%.0f", f.serverCPU)
+		serverCPU, busiestCPU = fmt.Sprintf("%.0f", f.serverCPU), fmt.Sprintf("%.0f", f.busiestCPU)
 	}
 	if len(r.entries[server]) > 0 {
 		entries = fmt.Sprintf("%.2f", medianOf(r.entries[server]))
@@ -112,6 +122,6 @@ func (r measurementResult) cells(m measurement, server string, reports []*load.R
 	return []string{
 		"`" + m.String() + "`", name, fmt.Sprintf("%.0f", f.perSecond), ratioTo(etcdName), ratioTo(redisName),
 		fmt.Sprintf("%.2f", f.p50), fmt.Sprintf("%.2f", f.p99), fmt.Sprintf("%.0f", f.longest),
-		serverCPU, fmt.Sprintf("%.0f", f.clientCPU), entries,
+		serverCPU, busiestCPU, fmt.Sprintf("%.0f", f.clientCPU), entries,
 	}
 }
