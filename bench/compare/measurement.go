@@ -85,7 +85,7 @@ func defaultMeasurements(minimalClient bool) []measurement {
 	return []measurement{
 		of("pair", 1), of("pair", 256), of("pair-separate", 256), of("python", 8),
 		of("hot", 256), of("hot-separate", 256), of("contend-separate", 16),
-		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64),
+		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64), of("hold-separate", 64),
 		of("keepalive", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
 	}
 }
@@ -93,7 +93,7 @@ func defaultMeasurements(minimalClient bool) []measurement {
 func newMeasurement(workload string, clients int, minimalClient bool) measurement {
 	m := measurement{workload, clients, []string{lockdName, baselineName}}
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
-	if w, found := findLockWorkload(workload); found && (!minimalClient || workload == "pair") {
+	if w, found := findLockWorkload(workload); found && !w.isLockdOnly && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
 		if !w.isHandOff && !w.isPython {
 			m.servers = append(m.servers, redisName)

@@ -42,12 +42,12 @@ func (l limit) withStretch(stretch float64) limit {
 var performanceGoals = []performanceGoal{
 	rateGoal("own locks, one shared client", "pair/256", etcdName, atLeast(4).withStretch(6)),
 	rateGoal("own locks, 256 separate clients", "pair-separate/256", etcdName, atLeast(1.05).withStretch(1.7)),
-	rateGoal("own locks, 8 Python processes", "python/8", etcdName, atLeast(.45)),
+	rateGoal("own locks, 8 Python processes", "python/8", etcdName, atLeast(1.15)),
 	rateGoal("hot locks, one shared client", "hot/256", etcdName, atLeast(2.5).withStretch(4)),
 	rateGoal("hot locks, 256 separate clients", "hot-separate/256", etcdName, atLeast(1.2)),
 	rateGoal("hand-offs among 16 clients", "contend-separate/16", etcdName, atLeast(3.5).withStretch(6)),
-	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.55).withStretch(.8)),
-	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(.8).withStretch(1.2)),
+	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.6).withStretch(.8)),
+	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(.75).withStretch(1.2)),
 	rateGoal("own locks, one goroutine", "pair/1", baselineName, atLeast(1)),
 	rateGoal("own locks, one shared client", "pair/256", baselineName, atLeast(1)),
 	rateGoal("own locks, 256 separate clients", "pair-separate/256", baselineName, atLeast(1)),
@@ -60,6 +60,11 @@ var performanceGoals = []performanceGoal{
 		operationRate(scaleWorkload, nineNodes), operationRate(scaleWorkload, threeNodes),
 		ratioOfMedians, atLeast(2.4).withStretch(2.8)},
 }
+
+// longHolds is the measurement whose log entries per pair must meet longHoldEntriesLimit.
+const longHolds = "hold-separate/64"
+
+var longHoldEntriesLimit = atMost(12.1)
 
 // The limits of a memoryTrace: its peak in MB, its growth, and the KB for each held lock.
 var (
@@ -210,7 +215,10 @@ func writeGoals(out io.Writer, goals []performanceGoal, todo []measurement, resu
 			rows.WriteString(g.limit.row(name, g.combinedRatio(of[i], to[i])))
 		}
 	}
-	for _, r := range results {
+	for i, r := range results {
+		if entries := r.entries[lockdName]; todo[i].String() == longHolds && len(entries) > 0 {
+			rows.WriteString(longHoldEntriesLimit.row("log entries for a multi-lock held for 0.5 s", medianOf(entries)))
+		}
 		if r.memory != nil {
 			rows.WriteString(memoryPeakLimit.row("peak MB of a node at the full rate", r.memory.peak()))
 			rows.WriteString(memoryGrowthLimit.row("its last quarter, relative to the third", r.memory.growth()))

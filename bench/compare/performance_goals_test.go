@@ -102,7 +102,7 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 		}
 		return resultOf(reports)
 	}
-	todo, err := selectMeasurements(options{onlyMeasurements: "pair/256,multi/1,scale/77,memory"})
+	todo, err := selectMeasurements(options{onlyMeasurements: "pair/256,multi/1,scale/77,memory,hold"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,6 +114,7 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 			resident: [][]float64{{1, 1}, {2, 2}, {200, 100}, {200, 150}}, peaks: []float64{120, 110},
 			bytesPerLock: []float64{600, 900},
 		}},
+		{entries: map[string][]float64{lockdName: {12, 15.2, 16}, baselineName: {12}}},
 	}
 	var out strings.Builder
 	if err := writeGoals(&out, performanceGoals, todo, results); err != nil {
@@ -122,7 +123,8 @@ func TestGoalsOfTheGoClient(t *testing.T) {
 	for _, want := range []string{
 		"shared client, relative to etcd | 4.50 | at least 4.00 | met | at least 6.00 | missed |",
 		"shared client, relative to baseline | 9.00 | at least 1.00 | met | | |",
-		"one client, relative to etcd | 0.50 | at least 0.55 | missed |",
+		"one client, relative to etcd | 0.50 | at least 0.60 | missed |",
+		"held for 0.5 s | 15.20 | at most 12.10 | missed |",
 		"held lock | 0.90 | at most 1.40 | met | at most 0.70 | missed |",
 		"relative to 3 | 2.90 | at least 2.40 | met | at least 2.80 | met |",
 		"full rate | 120.00 | at most 150.00 | met | at most 100.00 | missed |",

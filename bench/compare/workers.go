@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -34,6 +35,8 @@ type workerRound struct {
 }
 
 // measureWorkers measures one round. For lockd, it also returns the log entries per pair. Any error ends the command.
+//
+// Entries and pairs are counted over the whole round, because the limits of the measured time cut through pairs.
 func measureWorkers(
 	ctx context.Context, h *harness, o options, m measurement, s measuredServer, config load.Config,
 ) (report *load.Report, entriesPerPair float64) {
@@ -53,7 +56,7 @@ func measureWorkers(
 	countsEntries := s.cluster != nil && m.stage() == commonStage
 	var entriesBefore uint64
 	if countsEntries {
-		entriesBefore = appliedEntries(h, s)
+		entriesBefore = settledEntries(h, s)
 	}
 	if s.isProfiled && m.stage() != failoverStage {
 		defer profileOwnProcess(h, profilePrefix(o, m, s))()
@@ -63,9 +66,20 @@ func measureWorkers(
 	check(err)
 	check(r.closeClients())
 	if countsEntries {
-		entriesPerPair = float64(appliedEntries(h, s)-entriesBefore) / float64(r.pairs.Load())
+		entriesPerPair = float64(settledEntries(h, s)-entriesBefore) / float64(r.pairs.Load())
 	}
 	return report, entriesPerPair
+}
+
+// settleTime is how long a count of log entries waits after the last response.
+const settleTime = 500 * time.Millisecond
+
+// settledEntries counts the log entries while no pair is in progress. A transaction still writes entries after its
+// response, and the node that counts may be a follower that lags. With few pairs in a round, missing those entries
+// would lower the result. The count cannot wait until the logs stop growing, because idle groups also log their clocks.
+func settledEntries(h *harness, s measuredServer) uint64 {
+	time.Sleep(settleTime)
+	return appliedEntries(h, s)
 }
 
 // workloadNamespaces returns the namespaces of a round. For etcd and Redis, they are only prefixes of keys.
@@ -124,7 +138,7 @@ func (r *workerRound) warmUp(ctx context.Context, lockers []locker) error {
 		visits := r.warmUpNamespaces(worker)
 		workers.Go(func() error {
 			for _, namespace := range slices.Concat(visits, visits) {
-				if err := lockAndRelease(ctx, lock, []string{fmt.Sprint(namespace, "/warm", worker)}); err != nil {
+				if err := lockAndRelease(ctx, lock, []string{fmt.Sprint(namespace, "/warm", worker)}, 0); err != nil {
 					return fmt.Errorf("warm up: %w", err)
 				}
 			}
@@ -154,10 +168,19 @@ func (r *workerRound) warmUpNamespaces(worker int) []string {
 func (r *workerRound) measure(ctx context.Context, config load.Config, lockers []locker) (*load.Report, error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	// Workers that started together would stay in step during long holds, and the measured time would contain a whole
+	// number of their waves. So each worker's first call only waits for its share of a hold, in a longer warm-up.
+	config.Warmup += r.runner.holdTime
 	var workers []func(context.Context) error
 	for worker, lock := range lockers {
 		pair := r.runner.pairFunc(worker, lock)
+		startDelay := r.runner.holdTime * time.Duration(worker) / time.Duration(len(lockers))
 		workers = append(workers, func(ctx context.Context) error {
+			if startDelay > 0 {
+				time.Sleep(startDelay)
+				startDelay = 0
+				return nil
+			}
 			if err := pair(ctx); err != nil {
 				fail(err)
 				return err

@@ -29,6 +29,8 @@ type lockWorkload struct {
 	isPython     bool // the clients are Python processes
 	// isHandOff excludes Redis. Without a queue, the worker that releases the lock would mostly get it again.
 	isHandOff bool
+	// isLockdOnly excludes etcd and Redis, because the hold would give all services the same rate.
+	isLockdOnly bool
 }
 
 var lockWorkloads = map[string]lockWorkload{
@@ -37,6 +39,7 @@ var lockWorkloads = map[string]lockWorkload{
 	"contend":  {locksPerPair: 1, commonLocks: 1, isHandOff: true},
 	"multi":    {locksPerPair: 3},
 	"transfer": {locksPerPair: 2, commonLocks: 1000, holdTime: time.Millisecond},
+	"hold":     {locksPerPair: 3, holdTime: 500 * time.Millisecond, isLockdOnly: true},
 	"python":   {locksPerPair: 1, isSeparate: true, isPython: true},
 }
 
@@ -98,15 +101,16 @@ func (r *pairRunner) pairFunc(worker int, lock locker) func(context.Context) err
 		for i, namespace := range namespaces {
 			names[i] = namespace + prefix + strconv.Itoa(turn%ownNames)
 		}
-		return lockAndRelease(ctx, lock, names)
+		return lockAndRelease(ctx, lock, names, r.holdTime)
 	}
 }
 
-func lockAndRelease(ctx context.Context, lock locker, names []string) error {
+func lockAndRelease(ctx context.Context, lock locker, names []string, holdTime time.Duration) error {
 	g, err := lock(ctx, names)
 	if err != nil {
 		return err
 	}
+	time.Sleep(holdTime)
 	return g.release()
 }
 

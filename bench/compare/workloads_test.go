@@ -72,6 +72,24 @@ func TestOneErrorDuringTheWarmUpFailsTheRound(t *testing.T) {
 	}
 }
 
+// The entries of a round are divided by its pairs. So those must include the pairs that outlast the measured time, and
+// exclude the delays with which the workers start.
+func TestRoundCountsEachPairOnce(t *testing.T) {
+	var acquires, releases atomic.Uint64
+	lock := func(context.Context, []string) (grant, error) {
+		acquires.Add(1)
+		return grant{release: func() error { releases.Add(1); return nil }}, nil
+	}
+	r := &workerRound{runner: newPairRunner(lockWorkloads["hold"], []string{"a", "b", "c"})}
+	config := load.Config{Addrs: []string{"fake"}, Duration: time.Millisecond}
+	if _, err := r.measure(t.Context(), config, slices.Repeat([]locker{lock}, 4)); err != nil {
+		t.Fatal(err)
+	}
+	if pairs := r.pairs.Load(); pairs == 0 || pairs != acquires.Load() || pairs != releases.Load() {
+		t.Errorf("%d pairs for %d acquires and %d releases", pairs, acquires.Load(), releases.Load())
+	}
+}
+
 func TestOwnLocksOfWorkersAreDistinct(t *testing.T) {
 	r := newPairRunner(lockWorkloads["multi"], []string{"a", "b", "c", "d"})
 	owners := map[string]int{}
