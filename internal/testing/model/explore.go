@@ -3,6 +3,7 @@
 // shortest sequence of steps to it. The models are in packages of their own:
 //
 //   - twopc: two-phase commit
+//   - early: a multi-lock whose Prepares precede its record
 //   - moves: ranges that move between groups
 //   - registration: a lease that acquires locks in another group
 //   - forced: the read at home, and the forced release of such a lock
