@@ -45,7 +45,8 @@ block = lockd_asyncio.Client(addresses, cluster_id=our_id).lock("id/none")
 fails(lambda: asyncio.run(block.__aenter__()), our_id, their_id)
 `, []string{"'wrong_cluster' True", "'wrong_cluster' True"}},
 		{"a grant without the id is withdrawn", `
-http.client.HTTPResponse.getheader = lambda self, name, default: default
+parse = lockd._parse_response
+lockd._parse_response = lambda data, is_complete: parse(data.replace(b"Lockd-Cluster:", b"Other:"), is_complete)
 with lockd.Client(cluster_id=our_id) as client:
     fails(lambda: client.lock("id/bare"), "Lockd-Cluster")
 say(held(ours, "id/bare"))

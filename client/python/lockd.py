@@ -102,6 +102,7 @@ _MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused
 _IDLE_TIMEOUT = 45  # of a connection: less than that of nodes and of common proxies
 _OUTAGE_DELAY = 5  # how long a call fails before the client warns: longer than an election
 _OUTAGE_INTERVAL = 30  # the least time between two such warnings
+_FAILED_HINT_PAUSE = 60  # how long hints to a node are ignored after it has failed
 _BRIEF_TERM = 0.1  # see _Terms
 _BRIEF_TERM_PAUSE = 1
 
@@ -112,6 +113,7 @@ _MANY_WAITS = _MAX_WAITS_PER_LOCK + 8
 _MAX_SHORT_REQUESTS = 32
 _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the group of one namespace has no leader
 _MAX_BRIEF_TERMS = 3
+_MAX_HINTS = 1024  # namespaces whose leader is remembered
 _MAX_IDLE = 64  # connections, of all clients
 _MAX_RESPONSE_BYTES = 16 << 20
 
@@ -301,6 +303,7 @@ class Client:
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
+        self._hints = _Hints()
         self._lookups = {}  # by _Address: the latest _Lookup of its name
         self._nodes = self._spread(self._nodes)  # after a fork too, or all workers would use the parent's node
         self._pid = os.getpid()
@@ -578,6 +581,7 @@ class Client:
     def _avoid(self, node):
         """Ask another node next."""
         with self._changed:
+            self._hints.ignore(node)
             if self._nodes[0] == node:
                 self._nodes = self._nodes[1:] + self._nodes[:1]
             if node.address in self._lookups:
@@ -1144,6 +1148,15 @@ class _Address(NamedTuple):
     def __repr__(self) -> str:
         return "%s://%s%s" % (self.scheme, self.netloc, self.path)
 
+    @property
+    def may_get_token(self) -> bool:
+        return self.scheme == "https" or self.host in ("localhost", "127.0.0.1", "::1")
+
+    def is_like(self, other: "_Address") -> bool:
+        """Report whether both are reached in the same way. Otherwise one may refuse a request that the other serves."""
+        has_same_credentials = self.authorization == other.authorization and self.may_get_token == other.may_get_token
+        return has_same_credentials and self.scheme == other.scheme and self.path == other.path
+
 
 class _Node(NamedTuple):
     """Where a request goes. A DNS name is one node until it is resolved, and then one for each IP address."""
@@ -1154,6 +1167,11 @@ class _Node(NamedTuple):
 
     def __repr__(self) -> str:
         return "%r (%s)" % (self.address, self.sockaddr[0]) if self.sockaddr else repr(self.address)
+
+    def is_at(self, netloc: str) -> bool:
+        """Report whether "host:port" names the node, as it is configured or by the IP address of its DNS name."""
+        host, _, port = netloc.lower().rpartition(":")
+        return port == str(self.address.port) and host.strip("[]") in (self.address.host, *self.sockaddr[:1])
 
 
 class _Lookup:
@@ -1219,6 +1237,49 @@ def _is_name(host: str) -> bool:
     except ValueError:
         return True
     return False
+
+
+# ---- hints.py: Remembers which of the configured nodes leads the group of each namespace.
+
+class _Hints:
+    """Follows the header Lockd-Leader, which saves a hop.
+
+    A hint only changes the order of the configured nodes. So no request or credential goes to another address, and
+    unlike the Go client, this one needs no probe. Keepalives have no namespace, and therefore follow no hint.
+    """
+
+    def __init__(self) -> None:
+        self.is_enabled = os.environ.get("LOCKD_IGNORE_LEADER_HINTS", "").lower() in ("", "0", "false")
+        self.leaders = {}  # by namespace: a _Node. Only the loop for requests uses it.
+        self.ignored_until = {}  # by _Node. It is replaced and never modified, so readers need no mutex.
+
+    def order(self, nodes: "list[_Node]", namespace: str, time_left: float) -> "list[_Node]":
+        """Return the nodes with the leader first, unless a lease with time_left could expire while that is silent."""
+        leader = self.leaders.get(namespace)
+        if leader not in nodes or time_left <= _CALL_TIMEOUT or self.is_ignored(leader):
+            return nodes
+        return [leader] + [node for node in nodes if node != leader]
+
+    def learn(self, nodes: "list[_Node]", namespace: str, source: _Node, hint: str) -> None:
+        """Record the hint in a response from source. The leader itself sends none."""
+        if not self.is_enabled or not namespace or not hint and self.leaders.get(namespace) == source:
+            return
+        self.leaders.pop(namespace, None)
+        for node in nodes if hint else ():
+            if node.is_at(hint) and node.address.is_like(source.address) and not self.is_ignored(node):
+                if len(self.leaders) >= _MAX_HINTS:
+                    self.leaders.clear()
+                self.leaders[namespace] = node
+                return
+
+    def is_ignored(self, node: _Node) -> bool:
+        return _clock() < self.ignored_until.get(node, 0)
+
+    def ignore(self, node: _Node) -> None:
+        """Ignore hints to a node that has failed. Others keep naming a leader that only this client cannot reach."""
+        now = _clock()
+        current = {other: end for other, end in self.ignored_until.items() if end > now}
+        self.ignored_until = {**current, node: now + _FAILED_HINT_PAUSE}
 
 
 # ---- cluster.py: Checks that all responses come from one cluster.
@@ -1995,7 +2056,8 @@ class _Call(_Job):
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
         self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
-        self.parts["request"].send(self.client._nodes[0])
+        nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
+        self.parts["request"].send(nodes[0])
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         del self.parts["request"]
@@ -2531,7 +2593,8 @@ class _Acquisition(_Job):
             self.overshoots = True
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
-        node, timeout = min(self.client._nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
+        node, timeout = min(nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
@@ -2546,6 +2609,10 @@ class _Acquisition(_Job):
         self.open_requests.remove(request)
         if request.has_timed_out and request.has_connected:
             self.leave_node(request.node)
+        for other in self.open_requests:
+            if other.sent_at < request.sent_at and not other.has_connected:
+                with self.client._changed:
+                    self.client._hints.ignore(other.node)  # the call may end before that request fails
         if not self.open_requests:
             self.end_turn(answer)
         is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now)
@@ -3210,7 +3277,7 @@ class _Request:
         self.timer = self.loop.call_at(self.sent_at + self.timeout, self.time_out, is_patient=True)
         self.loop.callbacks.append(self.resume)
 
-    def exchange(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+    def exchange(self) -> "Generator[tuple[int, float], None, tuple[_Response, bytes]]":
         """Yield each event of the socket to wait for, or 0 for none, with the time after which it is too late."""
         head = self.build_head()
         context = self.client._tls.context() if self.url.scheme == "https" else None
@@ -3253,7 +3320,7 @@ class _Request:
             if not (self.message.is_from_holder and self.client._token):
                 raise
             self.token = self.client._token
-        if self.token and self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
+        if self.token and not self.url.may_get_token:
             raise LockdError("%s gets no access token without https" % (self.url,), status=401)
         headers = {
             "Host": host,
@@ -3328,11 +3395,14 @@ class _Request:
         advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
         self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
 
-    def handle_response(self, response: http.client.HTTPResponse, text: bytes) -> None:
+    def handle_response(self, response: "_Response", text: bytes) -> None:
         try:
-            answer = self.interpret(response.status, response.getheader("Lockd-Cluster", ""), text)
+            answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
         except Exception as e:  # JSON of an unexpected form
             answer = LockdError("ask %s: the response is not from lockd: %r" % (self.node, e))
+        if _is_served(answer):
+            hint = response.headers.get("lockd-leader", "")
+            self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
         if not response.will_close and not getattr(answer, "_foreign_nodes", None):
             self.connection.idle_since = _clock()
@@ -3381,6 +3451,10 @@ class _Request:
 
 # ---- connections.py: Non-blocking HTTP connections, and their pool.
 
+# The status line and headers of a grant or a refusal, in printable ASCII and without folded lines.
+_PLAIN_HEAD = re.compile(rb"HTTP/1\.1 (200|409) [ -~]{0,64}((?:\r\n[\w-]{1,64}:[ -~]{0,1024}){1,64})\r\n\r\n")
+
+
 class _Connection:
     """A socket that never blocks. Its generators yield as _Request.exchange does."""
 
@@ -3420,10 +3494,11 @@ class _Connection:
         while data:
             data = data[(yield from self.retry(lambda: self.sock.send(data), selectors.EVENT_WRITE)):]
 
-    def read_response(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+    def read_response(self) -> "Generator[tuple[int, float], None, tuple[_Response, bytes]]":
         yield selectors.EVENT_READ, math.inf
         while len(self.received) < _MAX_RESPONSE_BYTES:
-            part = yield from self.retry(lambda: self.sock.recv(1 << 18), selectors.EVENT_READ)
+            size = 1 << 18 if self.received else 1 << 14  # most responses are small, and a large buffer is costly
+            part = yield from self.retry(lambda: self.sock.recv(size), selectors.EVENT_READ)
             self.received += part
             parsed = _parse_response(self.received, is_complete=not part)
             if parsed:
@@ -3565,15 +3640,42 @@ class _Connections:
             connection.shut_down()
 
 
-def _parse_response(data: bytes, is_complete: bool) -> "tuple[http.client.HTTPResponse, bytes] | None":
+class _Response(NamedTuple):
+    """The head of a response."""
+
+    status: int
+    headers: "dict[str, str]"  # by name in lower case; commas join the values of a repeated header
+    will_close: bool
+
+
+def _parse_plain_response(data: bytes) -> "tuple[_Response, bytes] | None":
+    """Parse a complete response of the usual form, which http.client does slowly. Return None for anything else."""
+    head = _PLAIN_HEAD.match(data)
+    if not head:
+        return None
+    fields = [line.partition(":") for line in head[2].decode().split("\r\n")[1:]]
+    headers = {name.lower(): value.strip() for name, _, value in fields}
+    body = data[head.end():]
+    has_repeated_header = len(headers) < len(fields)
+    if has_repeated_header or "transfer-encoding" in headers or headers.get("content-length") != str(len(body)):
+        return None
+    return _Response(int(head[1]), headers, "close" in headers.get("connection", "").lower()), body
+
+
+def _parse_response(data: bytes, is_complete: bool) -> "tuple[_Response, bytes] | None":
     """Return a response with its body, or None if more data must come. is_complete says that none will."""
     if not is_complete and b"\r\n\r\n" not in data:
         return None
+    plain = _parse_plain_response(data)
+    if plain:
+        return plain
     response = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda mode: io.BytesIO(data)))
     response.begin()
     has_ended = data.endswith(b"\r\n\r\n") if response.chunked else response.length is not None
+    headers = {name.lower(): response.getheader(name).strip() for name in response.headers}
+    head = _Response(response.status, headers, response.will_close)
     try:
-        return (response, response.read()) if is_complete or has_ended else None
+        return (head, response.read()) if is_complete or has_ended else None
     except http.client.IncompleteRead:
         if is_complete:
             raise

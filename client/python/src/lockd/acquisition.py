@@ -105,7 +105,8 @@ class _Acquisition(_Job):
             self.overshoots = True
             self.set_timer("end", plan.end, lambda: self.refusal and self.give_up(self.refusal))
         busy_nodes = [request.node for request in self.open_requests if may_have_two]
-        node, timeout = min(self.client._nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
+        nodes = self.client._hints.order(self.client._nodes, self.want.namespace, self.want.ttl)
+        node, timeout = min(nodes, key=busy_nodes.count), plan.request_wait + _CALL_TIMEOUT
         if stays_at_node:
             node = self.open_requests[-1].node
         request = _Request(self.client, self.loop, self.message, node, timeout, self.guarded(self.handle_answer))
@@ -120,6 +121,10 @@ class _Acquisition(_Job):
         self.open_requests.remove(request)
         if request.has_timed_out and request.has_connected:
             self.leave_node(request.node)
+        for other in self.open_requests:
+            if other.sent_at < request.sent_at and not other.has_connected:
+                with self.client._changed:
+                    self.client._hints.ignore(other.node)  # the call may end before that request fails
         if not self.open_requests:
             self.end_turn(answer)
         is_too_late = isinstance(answer, dict) and _is_too_late(request.sent_at, answer, self.want.ttl, now)

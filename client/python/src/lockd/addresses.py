@@ -28,6 +28,15 @@ class _Address(NamedTuple):
     def __repr__(self) -> str:
         return "%s://%s%s" % (self.scheme, self.netloc, self.path)
 
+    @property
+    def may_get_token(self) -> bool:
+        return self.scheme == "https" or self.host in ("localhost", "127.0.0.1", "::1")
+
+    def is_like(self, other: "_Address") -> bool:
+        """Report whether both are reached in the same way. Otherwise one may refuse a request that the other serves."""
+        has_same_credentials = self.authorization == other.authorization and self.may_get_token == other.may_get_token
+        return has_same_credentials and self.scheme == other.scheme and self.path == other.path
+
 
 class _Node(NamedTuple):
     """Where a request goes. A DNS name is one node until it is resolved, and then one for each IP address."""
@@ -38,6 +47,11 @@ class _Node(NamedTuple):
 
     def __repr__(self) -> str:
         return "%r (%s)" % (self.address, self.sockaddr[0]) if self.sockaddr else repr(self.address)
+
+    def is_at(self, netloc: str) -> bool:
+        """Report whether "host:port" names the node, as it is configured or by the IP address of its DNS name."""
+        host, _, port = netloc.lower().rpartition(":")
+        return port == str(self.address.port) and host.strip("[]") in (self.address.host, *self.sockaddr[:1])
 
 
 class _Lookup:

@@ -44,7 +44,8 @@ class _Call(_Job):
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
         self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
-        self.parts["request"].send(self.client._nodes[0])
+        nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
+        self.parts["request"].send(nodes[0])
 
     def handle_answer(self, request: "_Request", answer: "dict | LockdError") -> None:
         del self.parts["request"]

@@ -20,6 +20,7 @@ from .engine import _Engine
 from .environment import _decode, _is_switched_on, _path_setting
 from .errors import ClientClosed, LockdError, LockLost
 from .grant import _Grant
+from .hints import _Hints
 from .job import _CallerJob, _Job
 from .lead import _candidate_metadata, _Terms
 from .lock import Lock
@@ -144,6 +145,7 @@ class Client:
         self._waits = set()  # the _CallerJobs that are running
         self._cleanups = set()  # jobs that are withdrawing a wait, or releasing a grant that nobody has used
         self._is_exit_delayed = False  # a thread keeps the process alive for those
+        self._hints = _Hints()
         self._lookups = {}  # by _Address: the latest _Lookup of its name
         self._nodes = self._spread(self._nodes)  # after a fork too, or all workers would use the parent's node
         self._pid = os.getpid()
@@ -421,6 +423,7 @@ class Client:
     def _avoid(self, node):
         """Ask another node next."""
         with self._changed:
+            self._hints.ignore(node)
             if self._nodes[0] == node:
                 self._nodes = self._nodes[1:] + self._nodes[:1]
             if node.address in self._lookups:

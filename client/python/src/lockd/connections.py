@@ -8,11 +8,12 @@ import io
 import math
 import operator
 import os
+import re
 import selectors
 import socket
 import threading
 import types
-from typing import TYPE_CHECKING, Any, Callable, Generator, Iterator
+from typing import TYPE_CHECKING, Any, Callable, Generator, Iterator, NamedTuple
 
 from .addresses import _Node
 from .clock import _clock
@@ -21,6 +22,9 @@ from .settings import _IDLE_TIMEOUT, _MAX_IDLE, _MAX_RESPONSE_BYTES
 
 if TYPE_CHECKING:
     from .client import Client
+
+# The status line and headers of a grant or a refusal, in printable ASCII and without folded lines.
+_PLAIN_HEAD = re.compile(rb"HTTP/1\.1 (200|409) [ -~]{0,64}((?:\r\n[\w-]{1,64}:[ -~]{0,1024}){1,64})\r\n\r\n")
 
 
 class _Connection:
@@ -62,10 +66,11 @@ class _Connection:
         while data:
             data = data[(yield from self.retry(lambda: self.sock.send(data), selectors.EVENT_WRITE)):]
 
-    def read_response(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+    def read_response(self) -> "Generator[tuple[int, float], None, tuple[_Response, bytes]]":
         yield selectors.EVENT_READ, math.inf
         while len(self.received) < _MAX_RESPONSE_BYTES:
-            part = yield from self.retry(lambda: self.sock.recv(1 << 18), selectors.EVENT_READ)
+            size = 1 << 18 if self.received else 1 << 14  # most responses are small, and a large buffer is costly
+            part = yield from self.retry(lambda: self.sock.recv(size), selectors.EVENT_READ)
             self.received += part
             parsed = _parse_response(self.received, is_complete=not part)
             if parsed:
@@ -207,15 +212,42 @@ class _Connections:
             connection.shut_down()
 
 
-def _parse_response(data: bytes, is_complete: bool) -> "tuple[http.client.HTTPResponse, bytes] | None":
+class _Response(NamedTuple):
+    """The head of a response."""
+
+    status: int
+    headers: "dict[str, str]"  # by name in lower case; commas join the values of a repeated header
+    will_close: bool
+
+
+def _parse_plain_response(data: bytes) -> "tuple[_Response, bytes] | None":
+    """Parse a complete response of the usual form, which http.client does slowly. Return None for anything else."""
+    head = _PLAIN_HEAD.match(data)
+    if not head:
+        return None
+    fields = [line.partition(":") for line in head[2].decode().split("\r\n")[1:]]
+    headers = {name.lower(): value.strip() for name, _, value in fields}
+    body = data[head.end():]
+    has_repeated_header = len(headers) < len(fields)
+    if has_repeated_header or "transfer-encoding" in headers or headers.get("content-length") != str(len(body)):
+        return None
+    return _Response(int(head[1]), headers, "close" in headers.get("connection", "").lower()), body
+
+
+def _parse_response(data: bytes, is_complete: bool) -> "tuple[_Response, bytes] | None":
     """Return a response with its body, or None if more data must come. is_complete says that none will."""
     if not is_complete and b"\r\n\r\n" not in data:
         return None
+    plain = _parse_plain_response(data)
+    if plain:
+        return plain
     response = http.client.HTTPResponse(types.SimpleNamespace(makefile=lambda mode: io.BytesIO(data)))
     response.begin()
     has_ended = data.endswith(b"\r\n\r\n") if response.chunked else response.length is not None
+    headers = {name.lower(): response.getheader(name).strip() for name in response.headers}
+    head = _Response(response.status, headers, response.will_close)
     try:
-        return (response, response.read()) if is_complete or has_ended else None
+        return (head, response.read()) if is_complete or has_ended else None
     except http.client.IncompleteRead:
         if is_complete:
             raise

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import http.client
 import json
 import math
 import re
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Callable, Generator
 
 from .addresses import _Node
 from .clock import _clock
-from .connections import _Connection
+from .connections import _Connection, _Response
 from .errors import LockdError
 from .loop import _Loop
 from .messages import _Message
@@ -108,7 +107,7 @@ class _Request:
         self.timer = self.loop.call_at(self.sent_at + self.timeout, self.time_out, is_patient=True)
         self.loop.callbacks.append(self.resume)
 
-    def exchange(self) -> "Generator[tuple[int, float], None, tuple[http.client.HTTPResponse, bytes]]":
+    def exchange(self) -> "Generator[tuple[int, float], None, tuple[_Response, bytes]]":
         """Yield each event of the socket to wait for, or 0 for none, with the time after which it is too late."""
         head = self.build_head()
         context = self.client._tls.context() if self.url.scheme == "https" else None
@@ -151,7 +150,7 @@ class _Request:
             if not (self.message.is_from_holder and self.client._token):
                 raise
             self.token = self.client._token
-        if self.token and self.url.scheme != "https" and self.url.host not in ("localhost", "127.0.0.1", "::1"):
+        if self.token and not self.url.may_get_token:
             raise LockdError("%s gets no access token without https" % (self.url,), status=401)
         headers = {
             "Host": host,
@@ -226,11 +225,14 @@ class _Request:
         advice = "; name the file of the right CA in LOCKD_CACERT" if is_untrusted else ""
         self.end(LockdError("ask %s: %s%s" % (self.node if self.has_connected else self.url, cause, advice)))
 
-    def handle_response(self, response: http.client.HTTPResponse, text: bytes) -> None:
+    def handle_response(self, response: "_Response", text: bytes) -> None:
         try:
-            answer = self.interpret(response.status, response.getheader("Lockd-Cluster", ""), text)
+            answer = self.interpret(response.status, response.headers.get("lockd-cluster", ""), text)
         except Exception as e:  # JSON of an unexpected form
             answer = LockdError("ask %s: the response is not from lockd: %r" % (self.node, e))
+        if _is_served(answer):
+            hint = response.headers.get("lockd-leader", "")
+            self.client._hints.learn(self.client._nodes, self.message.namespace, self.node, hint)
         # Behind a balancer, another connection may reach the right cluster.
         if not response.will_close and not getattr(answer, "_foreign_nodes", None):
             self.connection.idle_since = _clock()

@@ -34,6 +34,7 @@ _MAX_TURN = 0.25  # a turn of a _Loop that takes longer was paused
 _IDLE_TIMEOUT = 45  # of a connection: less than that of nodes and of common proxies
 _OUTAGE_DELAY = 5  # how long a call fails before the client warns: longer than an election
 _OUTAGE_INTERVAL = 30  # the least time between two such warnings
+_FAILED_HINT_PAUSE = 60  # how long hints to a node are ignored after it has failed
 _BRIEF_TERM = 0.1  # see _Terms
 _BRIEF_TERM_PAUSE = 1
 
@@ -44,5 +45,6 @@ _MANY_WAITS = _MAX_WAITS_PER_LOCK + 8
 _MAX_SHORT_REQUESTS = 32
 _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the group of one namespace has no leader
 _MAX_BRIEF_TERMS = 3
+_MAX_HINTS = 1024  # namespaces whose leader is remembered
 _MAX_IDLE = 64  # connections, of all clients
 _MAX_RESPONSE_BYTES = 16 << 20
