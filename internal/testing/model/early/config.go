@@ -28,6 +28,8 @@ type Config struct {
 
 	HasRival, Expires, ChangesLeader, LosesMessages bool
 	HasReset                                        bool
+	// LeaseReturns lets a duplicate of a forgotten request create its lease again, which R3 rules out.
+	LeaseReturns bool
 	// HasBackups must not be combined with moves, a reset or a second copy.
 	HasBackups bool
 }
@@ -35,7 +37,7 @@ type Config struct {
 // Explore visits every state of the system.
 func (c Config) Explore() model.Report {
 	return model.Model[state]{
-		StartState: state{yAt: participantGroup, lastDecision: earlyDecision},
+		StartState: state{yAt: participantGroup, lastDecision: copyCount},
 		NextSteps:  c.nextSteps,
 		CheckState: c.check,
 	}.Explore()

@@ -28,9 +28,8 @@
 //
 // # Limits of the protocol
 //
-// The decision number 1 is safe only if a lease id never returns ([LeaseNeverReturns]). If a duplicate could create the
-// lease again, a late report about the first grant would remove the second one from the list. So the record of the
-// request must outlast its duplicates, and a request that starts afresh (R27) must not use its early number.
+// Like ordinary transactions, early ones rely on lease ids never being used again (R3). If a duplicate of a forgotten
+// request created its lease a second time, a late Drop of the first could remove the new locks. A late report could not.
 //
 // A client that names a token which it was never granted can release the intent of a late Prepare. That is a grant and
 // a release in one entry, and takes no lock from anybody.

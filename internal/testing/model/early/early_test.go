@@ -14,6 +14,7 @@ var (
 	reset     = Config{Tokens: 2, Rounds: 1, Releases: true, Expires: true, HasReset: true}
 	guesses   = Config{Tokens: 3, Rounds: 1, Releases: true, Expires: true, AcquiresAgain: true, GuessesTokens: true}
 	forgotten = Config{Tokens: 2, Rounds: 1, Releases: true, HasDuplicate: true, ForgetsRequest: true}
+	returning = Config{Tokens: 2, Rounds: 1, Releases: true, HasDuplicate: true, ForgetsRequest: true, LeaseReturns: true}
 )
 
 type system struct {
@@ -33,6 +34,7 @@ var systems = []system{
 	{"a reset", reset, 2_335},
 	{"a second acquire and guessed tokens", guesses, 15_343},
 	{"a duplicate of a forgotten request", forgotten, 7_841},
+	{"a lease that returns", returning, 9_589},
 }
 
 func TestRulesSuffice(t *testing.T) {
@@ -41,7 +43,7 @@ func TestRulesSuffice(t *testing.T) {
 	}
 }
 
-// TestRulesAreNeeded leaves out one rule at a time.
+// TestRulesAreNeeded leaves out one condition of R44 and R45 at a time.
 func TestRulesAreNeeded(t *testing.T) {
 	for _, test := range []struct {
 		without Rule
@@ -54,8 +56,8 @@ func TestRulesAreNeeded(t *testing.T) {
 		{NoRecordAborts, leaders, workStays},
 		{EntryNamesTerm, leaders, lostGrant},
 		{KeyComesFirst, retry, keyGrantedAgain},
-		{LeaseIsNew, forgotten, unlistedHolder},
-		{LeaseNeverReturns, forgotten, unlistedHolder},
+		{LeaseIsNew, forgotten, leaseStays},
+		{DecisionsDiffer, returning, unlistedHolder},
 		{ActivationVoidsTickets, homeMoves, lostGrant},
 		{ActivationVoidsTickets, lockMoves, lostGrant},
 		{LossVoidsTickets, reset, lostGrant},
@@ -65,7 +67,8 @@ func TestRulesAreNeeded(t *testing.T) {
 		{SecretAfterCommit, guesses, lostGrant},
 		{ReleaseNamesToken, leaders, ungrantedHolder},
 		{ReleaseFinishesOnlyEarly, guesses, lostGrant},
-		{FixedDecisionNumber, duplicate, leaseStays},
+		{ReleaseSparesHeld, forgotten, leaseStays},
+		{DecisionIsKnown, duplicate, leaseStays},
 		{SkipNeedsUnlisted, leaders, lostGrant},
 		{SkipNeedsRecord, homeMoves, lostGrant},
 		{SkipSeesEndedLease, leaders, lostGrant},
@@ -88,7 +91,6 @@ func TestRulesThatSafetyDoesNotNeed(t *testing.T) {
 		{ThawVoidsTickets, lockMoves, 4_355},    // a frozen lock votes for nothing
 		{LeaderAbortsUnused, duplicate, 11_820}, // the participant's query removes the intent
 		{HoldAwaitsEntry, backups, 2_415},       // a snapshot without the entry has no lease, so the restore frees y
-		{ReleaseSparesHeld, forgotten, 8_921},   // the lease exists, so the entry does not use that vote
 	} {
 		t.Run(string(test.without), func(t *testing.T) {
 			test.config.Without = test.without

@@ -28,8 +28,8 @@ func (c *Config) commit(s *state, t, token uint8) {
 	if !c.follows(SkipNeedsRecord) {
 		record.decidedAt = s.homeAt
 	}
-	if isEarly(t) && c.follows(FixedDecisionNumber) {
-		record.decision = earlyDecision
+	if isEarly(t) && c.follows(DecisionIsKnown) {
+		record.decision = c.earlyDecision(t)
 	} else {
 		record.decision = s.nextDecision()
 	}

@@ -62,8 +62,8 @@ func (s *state) makeHolder(decision uint8) {
 		s.grantY(leaseOwner(in.lease), in.token)
 	}
 	s.y.intent = intent{}
-	if !s.isTogether() {
-		s.listedUnder[in.lease] = max(s.listedUnder[in.lease], decision)
+	if listed := s.listedUnder[in.lease]; !s.isTogether() && (listed <= copyCount || listed < decision) {
+		s.listedUnder[in.lease] = decision
 	}
 }
 
@@ -80,7 +80,7 @@ func (c *Config) release(s *state, l, token uint8) {
 		if !s.grantedTokens[l].has(in.token) && (!c.GuessesTokens || c.ChecksGuesses) {
 			s.fault = ungrantedHolder
 		}
-		s.makeHolder(earlyDecision)
+		s.makeHolder(c.earlyDecision(in.transaction))
 	}
 	s.releaseHolder(l, token)
 }

@@ -62,7 +62,7 @@ func (c *Config) applyAcquire(s *state, i uint8) bool {
 	r, t, l := s.rounds[i], c.numberOfCopy(i), c.leaseOfCopy(i)
 	isKeyStored := s.key.phase != keyAbsent && s.key.phase != keyForgotten
 	isNew := s.leases[l].phase == absent
-	isRefusedReturn := isNew && s.key.phase == keyForgotten && c.follows(LeaseNeverReturns)
+	isRefusedReturn := isNew && s.key.phase == keyForgotten && !c.LeaseReturns
 	if r.group != s.homeAt || isKeyStored && c.follows(KeyComesFirst) || s.leases[l].phase == ended || isRefusedReturn {
 		return false
 	}

@@ -20,8 +20,6 @@ const (
 	KeyComesFirst Rule = "KeyComesFirst"
 	// LeaseIsNew: the early number is used only by the entry that creates the lease.
 	LeaseIsNew Rule = "LeaseIsNew"
-	// LeaseNeverReturns (R3): no copy of the request creates a lease again that was granted locks and is gone.
-	LeaseNeverReturns Rule = "LeaseNeverReturns"
 	// ActivationVoidsTickets: a group that activates a range voids its tickets.
 	ActivationVoidsTickets Rule = "ActivationVoidsTickets"
 	// ThawVoidsTickets: so does a group that thaws a range.
@@ -47,9 +45,12 @@ const (
 	ReleaseFinishesOnlyEarly Rule = "ReleaseFinishesOnlyEarly"
 	// ReleaseSparesHeld (R10): a release finishes no intent on a lock that the lease already holds.
 	ReleaseSparesHeld Rule = "ReleaseSparesHeld"
-	// FixedDecisionNumber (R11): every commit under an early number, also by Decide, has the decision number 1.
-	// Without it, the number comes from the home's counter.
-	FixedDecisionNumber Rule = "FixedDecisionNumber"
+	// DecisionIsKnown (R11): an early number is also the number of its commit, even if a Decide commits. Without it,
+	// that number comes from the home's counter.
+	DecisionIsKnown Rule = "DecisionIsKnown"
+	// DecisionsDiffer (R11): the commits of two early numbers have different numbers. A duplicate of a forgotten
+	// request can create its lease again, and must not meet the report about the first grant.
+	DecisionsDiffer Rule = "DecisionsDiffer"
 	// SkipNeedsUnlisted: the leader omits the Finish only if the lease no longer lists the namespace.
 	SkipNeedsUnlisted Rule = "SkipNeedsUnlisted"
 	// SkipNeedsRecord: it does so only if the committed record is in its state. Without it, a group that the home has

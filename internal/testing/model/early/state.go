@@ -6,8 +6,13 @@ const (
 	leaseCount       = 2
 )
 
-// earlyDecision is the decision number of every commit under an early number.
-const earlyDecision = 1
+// earlyDecision returns the decision number of early transaction t. The numbers of the counter follow these.
+func (c *Config) earlyDecision(t uint8) uint8 {
+	if c.follows(DecisionsDiffer) {
+		return 1 + t
+	}
+	return 1
+}
 
 // The groups. The home begins in the first, and y in the second.
 const (
