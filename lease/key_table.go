@@ -20,6 +20,8 @@ type keyTable struct {
 	retentions retentionIndex
 	// codec lends its buffer to Get and Set. Scans have their own, because several goroutines may scan a frozen range.
 	codec snapshotCodec
+	// hint is where the last search has ended. A record is usually stored right after a search for it.
+	hint btree.PathHint
 }
 
 // packedKey is a keyRecord in a keyTable.
@@ -48,7 +50,7 @@ func (t *keyTable) Copy() *keyTable {
 
 // Get returns a record, or nil.
 func (t *keyTable) Get(ref keyRef) *keyRecord {
-	p, found := t.tree.Get(packedKey{keyRef: ref})
+	p, found := t.tree.GetHint(packedKey{keyRef: ref}, &t.hint)
 	if !found {
 		return nil
 	}
@@ -66,7 +68,11 @@ func (t *keyTable) Summary(ref keyRef) (summary keySummary, found bool) {
 
 // Set stores a record, and reports whether it has replaced another.
 func (t *keyTable) Set(k *keyRecord) (replaced bool) {
-	return t.store(t.tree.Set, packKey(k, &t.codec))
+	return t.store(t.setAtHint, packKey(k, &t.codec))
+}
+
+func (t *keyTable) setAtHint(p packedKey) (old packedKey, replaced bool) {
+	return t.tree.SetHint(p, &t.hint)
 }
 
 // Load is Set, but faster for records that come in order.
@@ -98,10 +104,10 @@ func (t *keyTable) index(p packedKey, change int64) {
 
 // changeSummary changes a record, if it exists, without unpacking its locks.
 func (t *keyTable) changeSummary(ref keyRef, change func(*keySummary)) {
-	if p, found := t.tree.Get(packedKey{keyRef: ref}); found {
+	if p, found := t.tree.GetHint(packedKey{keyRef: ref}, &t.hint); found {
 		k := p.summary(&t.codec)
 		change(&k)
-		t.store(t.tree.Set, p.withSummary(k, &t.codec))
+		t.store(t.setAtHint, p.withSummary(k, &t.codec))
 	}
 }
 

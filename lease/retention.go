@@ -3,6 +3,7 @@ package lease
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"math"
 	"time"
 
@@ -72,6 +73,9 @@ type retainedRef struct {
 func lessKeyRef(a, b keyRef) bool {
 	if a.homeHash != b.homeHash {
 		return a.homeHash < b.homeHash
+	}
+	if x, y := binary.BigEndian.Uint64(a.hash[:]), binary.BigEndian.Uint64(b.hash[:]); x != y {
+		return x < y // faster than bytes.Compare, and nearly always enough
 	}
 	return bytes.Compare(a.hash[:], b.hash[:]) < 0
 }
