@@ -4,7 +4,7 @@ package consensus
 type proposalScreener interface {
 	// ScreenProposal returns the result of a proposal that must not be appended, or nil. It is called on a leader
 	// whose leadership is not confirmed and whose log may have unapplied entries, so the result may only mean "not
-	// done; retry".
+	// done; retry", or that the state machine will propose the command itself.
 	ScreenProposal(data []byte) (refusal any)
 }
 

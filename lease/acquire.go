@@ -28,6 +28,8 @@ func (cmd acquire) validate() string {
 		return malformedSupersede
 	case cmd.Rank > maxRank || cmd.Rank != 0 && !cmd.Supersede:
 		return "the rank is out of range, or its acquire does not supersede"
+	case cmd.EarlyRound != nil && (cmd.OneShot == nil || !isEarlyNumber(cmd.EarlyRound.Number)):
+		return "malformed early round"
 	}
 	for i, r := range cmd.Locks {
 		switch {
@@ -65,6 +67,9 @@ func (cmd acquire) validate() string {
 	}
 	return validateNewLease(cmd.OneShot)
 }
+
+// isLeaderOnly: the next leader does not know an early round, and lets the participants remove its intents (R44).
+func (cmd acquire) isLeaderOnly() bool { return cmd.EarlyRound != nil }
 
 func (cmd acquire) ownership(s *State) ownership {
 	if cmd.ForLockGroup || cmd.isOldDirect() {

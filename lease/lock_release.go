@@ -77,6 +77,7 @@ func (cmd release) apply(s *State) *leasepb.Result {
 	if cmd.Step == leasepb.ReleaseStep_RELEASE_STEP_BEGIN {
 		return s.beginRelease(l, cmd.Release)
 	}
+	s.finishByRelease(l, cmd.Locks)
 	if x := s.intentBlockingRelease(l, cmd.Locks); x != nil {
 		return refuseReserved(x)
 	}

@@ -81,11 +81,11 @@ func (list namespaceList) with(f remoteNamespace) namespaceList {
 	return namespaceList{changed}
 }
 
-// withNumber returns the list with the namespaces under a number. Those with that number or a greater one are
+// withNumber returns the list with the namespaces under a number. Those with that number or a later one are
 // unchanged.
 func (list namespaceList) withNumber(number uint64, namespaces ...string) namespaceList {
 	for _, namespace := range namespaces {
-		if f, found := list.get(namespace); !found || f.decisionNumber < number {
+		if f, found := list.get(namespace); !found || numberPrecedes(f.decisionNumber, number) {
 			list = list.with(remoteNamespace{namespace: namespace, decisionNumber: number})
 		}
 	}

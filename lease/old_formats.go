@@ -166,6 +166,8 @@ const (
 const (
 	// oldNoPlaces: a wait that runs out leaves no place, and the place in a command is ignored.
 	oldNoPlaces oldRule = 7
+	// oldNoEarlyRounds: the record of a transaction always precedes its Prepares.
+	oldNoEarlyRounds oldRule = 7
 )
 
 // followsOldRule reports whether the group's format is old enough for the rule to apply.

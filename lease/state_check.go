@@ -282,7 +282,8 @@ func (c *stateChecker) checkAttempts(p *pendingAcquire, leastWaitMillis int64, o
 func (c *stateChecker) checkTransaction(t *transaction) {
 	s := c.state
 	ok := c.subject("transaction", t.number)
-	ok(t.number >= 1 && t.number <= s.counter && s.OwnsHash(t.lease.HomeHash()), "does not belong to this group")
+	hasValidNumber := t.number >= 1 && t.number <= s.counter || isEarlyNumber(t.number)
+	ok(hasValidNumber && s.OwnsHash(t.lease.HomeHash()), "does not belong to this group")
 	if !t.isPending() {
 		ok(len(t.requestedLocks) >= 1 && len(t.unacknowledged) > 0 && len(t.tokens) == len(t.requestedLocks) && len(t.attempts) == 0, "is committed, and its record is malformed")
 		for _, n := range t.unacknowledged {

@@ -34,7 +34,7 @@ const (
 )
 
 // TransactionID identifies a transaction by the hash of its lease's home namespace, which
-// leads to the home group, and by a number of that group (R10).
+// leads to the home group, and by a number of that group (R10) or of an early round (R44).
 type TransactionID struct {
 	HomeHash, Number uint64
 }
@@ -152,7 +152,7 @@ func spansNamespaces(wants []requestedLock) bool {
 
 // beginTransaction records an acquire as a transaction. From now on, the record shows
 // where the lease may have intents (R11). If all its locks in this group can be granted
-// now, the same entry creates their intents.
+// now, the same entry creates their intents, or even commits (R44).
 func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	switch l := a.lease; {
 	case l != nil && (len(l.pendingTransactions) >= maxPendingTransactions || s.countPossibleRemoteNamespaces(l)+len(s.scratch.requestedLocks) > maxRemoteNamespaces):
@@ -160,13 +160,20 @@ func (s *State) beginTransaction(a *acquireContext) *leasepb.Result {
 	case s.isKeyPendingElsewhere(a, nil):
 		return refuseMismatch()
 	}
+	isEarly := s.continuesEarlyRound(a)
 	l := s.leaseForAcquire(a)
 	t := &transaction{pendingAcquire: s.newPendingAcquire(a, l)}
 	isBlocked := slices.ContainsFunc(t.requestedLocks, s.isLocallyBlocked)
 	if isBlocked {
 		s.setRound(t, Round{Kind: leasepb.RoundKind_ROUND_WALK})
 	}
-	s.addPendingTransaction(l, t)
+	if isBlocked || !isEarly {
+		s.addPendingTransaction(l, t, s.nextNumber())
+	} else if remote := s.votedEntries(t, a.cmd.EarlyRound.Votes); remote == nil {
+		s.addPendingTransaction(l, t, a.cmd.EarlyRound.Number)
+	} else {
+		return s.commitEarlyRound(l, t, a.cmd.EarlyRound.Number, remote)
+	}
 	s.startTimer(t.waitTimer(&t.attempts[0]))
 	if !isBlocked {
 		for _, w := range t.requestedLocks {
@@ -190,9 +197,9 @@ func (s *State) countPossibleRemoteNamespaces(l *lease) int {
 	return n
 }
 
-// addPendingTransaction stores a transaction under a new number (R10).
-func (s *State) addPendingTransaction(l *lease, t *transaction) {
-	t.number = s.nextNumber()
+// addPendingTransaction stores a transaction under a number that no other has had (R10).
+func (s *State) addPendingTransaction(l *lease, t *transaction, number uint64) {
+	t.number = number
 	s.derived.recordBytes += t.sizeBytes()
 	s.transactions.Set(t)
 	l.pendingTransactions = append(slices.Clone(l.pendingTransactions), t.number)

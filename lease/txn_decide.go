@@ -75,7 +75,7 @@ func (s *State) restartWithRound(l *lease, t *transaction, of trackedAttempts, n
 		}
 	}
 	s.removePendingTransaction(l, t)
-	s.addPendingTransaction(l, &again)
+	s.addPendingTransaction(l, &again, s.nextNumber())
 	return &leasepb.Result{Transaction: again.id().Message()}
 }
 
@@ -117,11 +117,8 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	voted := make([]*leasepb.PreparedLock, len(t.requestedLocks))
 	remoteSlots := make([]*heldSlots, len(t.requestedLocks))
 	for i, w := range t.requestedLocks {
-		for _, v := range votes {
-			if v.Namespace == w.lock.namespace && v.Lock == w.lock.lock {
-				tokens[i], voted[i] = v.Token, v
-			}
-		}
+		voted[i] = voteFor(w.lock, votes)
+		tokens[i] = voted[i].GetToken()
 		if tokens[i] == 0 || s.ownsNamespace(w.lock.namespace) && !s.hasIntentWithToken(t, w.lock, tokens[i]) {
 			return refuseWith(leasepb.Code_INVALID, "the votes are not those of the transaction")
 		}
@@ -135,21 +132,14 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 	done := *t
 	done.attempts, done.tokens, done.recipients = nil, tokens, s.rememberedRecipients(t.attempts)
 	done.round = Round{}
-	done.decisionNumber = s.nextNumber()
+	done.decisionNumber = s.newDecisionNumber(t)
 	granted := make([]*lockEntry, len(t.requestedLocks))
 	for i, w := range t.requestedLocks {
 		if s.ownsNamespace(w.lock.namespace) {
 			granted[i] = s.resolveIntent(l, s.lockRecord(w.lock).intent, true, done.recipients)
 			continue
 		}
-		granted[i] = &lockEntry{
-			lease: l.id, lock: w.lock, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit,
-			owner: t.owner, metadata: t.metadata, token: tokens[i], grantedAtMillis: s.scratch.command.GetAtUnixMs(),
-			slots: remoteSlots[i],
-		}
-		if v := voted[i]; v.AtUnixMs != 0 && !s.followsOldRule(oldVotes) {
-			granted[i].owner, granted[i].grantedAtMillis = v.Owner, v.AtUnixMs
-		}
+		granted[i] = s.remoteHolder(t, w, voted[i], remoteSlots[i])
 		done.unacknowledged = insertName(done.unacknowledged, w.lock.namespace)
 	}
 	for _, namespace := range done.unacknowledged {
@@ -175,6 +165,29 @@ func (s *State) commitTransaction(l *lease, t *transaction, votes []*leasepb.Pre
 		s.transactions.Set(&done)
 	}
 	return resultForLease(l)
+}
+
+// voteFor returns the last vote for a lock, or nil.
+func voteFor(lock lockName, votes []*leasepb.PreparedLock) (vote *leasepb.PreparedLock) {
+	for _, v := range votes {
+		if v.Namespace == lock.namespace && v.Lock == lock.lock {
+			vote = v
+		}
+	}
+	return vote
+}
+
+// remoteHolder returns the grant of a lock in another group, as the response to a commit shows it.
+func (s *State) remoteHolder(t *transaction, w requestedLock, v *leasepb.PreparedLock, slots *heldSlots) *lockEntry {
+	p := &lockEntry{
+		lease: t.lease, lock: w.lock, mode: w.mode, permits: w.permits, permitLimit: w.permitLimit,
+		owner: t.owner, metadata: t.metadata, token: v.Token, grantedAtMillis: s.scratch.command.GetAtUnixMs(),
+		slots: slots,
+	}
+	if v.AtUnixMs != 0 && !s.followsOldRule(oldVotes) {
+		p.owner, p.grantedAtMillis = v.Owner, v.AtUnixMs
+	}
+	return p
 }
 
 // abortTransaction ends a pending transaction without a grant, and deletes its record. A

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"lockd/lease"
-	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -100,7 +99,7 @@ func (x *groupBackup) isComplete() bool { return x.lastChunkSeq > 0 && len(x.las
 // applied.
 func (l *shardLeader) isCommitting() bool {
 	for _, d := range l.coordinator.transactionAttempts {
-		if d.deciding && d.proposedVerdict == leasepb.Verdict_VERDICT_COMMIT {
+		if d.isCommitting() {
 			return true
 		}
 	}

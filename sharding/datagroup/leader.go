@@ -67,10 +67,16 @@ func (l *shardLeader) failAllRequests() {
 		l.groupBackup.stopChunks()
 	}
 	l.waiting.failAll(routing.ErrLeaderChanged)
-	for _, n := range sortedTransactions(l.coordinator.transactionAttempts) {
-		for _, p := range l.coordinator.transactionAttempts[n].participants {
+	for _, d := range l.coordinator.sortedAttempts() {
+		for _, p := range d.participants {
 			p.openPrepare.recall()
 		}
+		if d.early != nil && !d.early.isProposed {
+			d.early.caller.Done(nil, l.errNotDone())
+		}
+	}
+	for _, p := range l.proposals { // never collected
+		p.Done(nil, l.errNotDone())
 	}
 	for _, d := range l.openPromises {
 		d.Settle(nil, d.ErrLeadershipLost)
@@ -109,7 +115,7 @@ func (l *shardLeader) handleApplied(now, proposed time.Duration, cmd *leasepb.Co
 	}
 	l.wakeChanged(cmd, o)
 	l.lockChanges.noteEntry(l.shard.requests.Now(), cmd, o) // now can be older than the commit
-	l.participant.unusedRemoteNamespaces = append(l.participant.unusedRemoteNamespaces, o.EmptyRemoteLeases...)
+	l.noteUnusedNamespaces(o.EmptyRemoteLeases)
 	switch o.Result.Code {
 	case leasepb.Code_RELEASE_PENDING:
 		d := l.newPromise(routing.ErrLeaderChanged) // the lease has ended; the next leader completes the termination

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"maps"
 	"math"
 
 	"lockd/lease"
@@ -33,9 +34,25 @@ func (s *Shard) CheckIdle() error {
 	if len(l.waiting.queuedRequests) > 0 || l.openEntries != (openEntries{}) {
 		return fmt.Errorf("leader of group %d in term %d: %d queued requests and open entries %+v are left", s.id, l.term, len(l.waiting.queuedRequests), l.openEntries)
 	}
-	if len(l.coordinator.transactionAttempts)+len(l.coordinator.outcomePromises)+len(l.coordinator.unresolvedIntents)+len(l.coordinator.delayedTerminations)+len(l.coordinator.resolvedIntentsAcks)+len(l.coordinator.terminationAcks)+len(l.coordinator.terminatingLeases)+len(l.coordinator.blockedOnTermination)+len(l.participant.intentResolvers)+len(l.participant.unusedRemoteNamespaces)+len(l.coordinator.postponedEmptyReports)+len(l.delayedTasks) > 0 {
-		return fmt.Errorf("leader of group %d in term %d: %d transaction attempts, %d outcome promises, %d acknowledgments of finished transactions and %d of ended leases, %d terminations and %d requests blocked on them, %d intent resolvers, %d reports of empty remote leases, %d delayed tasks are left",
-			s.id, l.term, len(l.coordinator.transactionAttempts), len(l.coordinator.outcomePromises), len(l.coordinator.resolvedIntentsAcks), len(l.coordinator.terminationAcks), len(l.coordinator.terminatingLeases), len(l.coordinator.blockedOnTermination), len(l.participant.intentResolvers), len(l.participant.unusedRemoteNamespaces)+len(l.coordinator.postponedEmptyReports), len(l.delayedTasks))
+	c, p := &l.coordinator, &l.participant
+	left := map[string]int{
+		"transaction attempts":             len(c.transactionAttempts),
+		"outcome promises":                 len(c.outcomePromises),
+		"delayed Finish commands":          len(c.delayedFinishes),
+		"unresolved intents":               len(c.unresolvedIntents),
+		"acknowledgments of Finish":        len(c.resolvedIntentsAcks),
+		"terminations":                     len(c.terminatingLeases),
+		"delayed terminations":             len(c.delayedTerminations),
+		"acknowledgments of Drop":          len(c.terminationAcks),
+		"requests blocked on terminations": len(c.blockedOnTermination),
+		"postponed reports":                len(c.postponedEmptyReports),
+		"unsent reports":                   len(p.unusedRemoteNamespaces),
+		"intent resolvers":                 len(p.intentResolvers),
+		"delayed tasks":                    len(l.delayedTasks),
+	}
+	maps.DeleteFunc(left, func(_ string, n int) bool { return n == 0 })
+	if len(left) > 0 {
+		return fmt.Errorf("leader of group %d in term %d is not idle: %v", s.id, l.term, left)
 	}
 	if n := len(l.waiting.grace.detachments); n > 0 {
 		return fmt.Errorf("group %d: %d grace periods are left", s.id, n)
@@ -102,8 +119,8 @@ func (l *shardLeader) checkTransactions() error {
 			return fmt.Errorf("no attempt carries out transaction %s", t.ID)
 		}
 	}
-	for n := range l.coordinator.transactionAttempts {
-		if t := l.shard.State.Transaction(n); t == nil || t.Committed {
+	for n, d := range l.coordinator.transactionAttempts {
+		if t := l.shard.State.Transaction(n); d.early == nil && (t == nil || t.Committed) {
 			return fmt.Errorf("transaction %s has an attempt, and is not pending", n)
 		}
 	}

@@ -84,8 +84,11 @@ func (l *shardLeader) followMove(now time.Duration, cmd *leasepb.Command) {
 		}
 	}
 	for _, id := range sortedTransactions(l.coordinator.transactionAttempts) {
-		if !l.shard.State.OwnsHash(id.HomeHash) {
-			for _, p := range l.coordinator.transactionAttempts[id].participants {
+		d := l.coordinator.transactionAttempts[id]
+		if d.early != nil { // its entry has yet to give the caller a result
+			d.proposeAcquire(nil)
+		} else if !l.shard.State.OwnsHash(id.HomeHash) {
+			for _, p := range d.participants {
 				p.openPrepare.recall()
 			}
 			delete(l.coordinator.transactionAttempts, id)

@@ -63,7 +63,6 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.answerWoken()
 	l.runDueTasks()
 	l.coordinator.proposeAcks()
-	l.reportUnusedNamespaces()
 	l.trimmer.sendNextPage()
 	proposals, l.proposals = l.proposals, nil
 	return proposals, consensus.EarlierTime(agingAt, l.nextWakeup())
@@ -72,20 +71,24 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 // proposeCommand proposes a command of the leader itself. done is called when it was applied,
 // or has failed, unless the leadership ends before that.
 func (l *shardLeader) proposeCommand(cmd *leasepb.Command, done func(err error)) {
+	l.proposeForResult(cmd, func(_ any, err error) {
+		if l.shard.leader == l {
+			done(err)
+		}
+	})
+}
+
+// proposeForResult is proposeCommand for a caller that needs the result of Apply. done is called even after the
+// leadership has ended.
+func (l *shardLeader) proposeForResult(cmd *leasepb.Command, done func(result any, err error)) {
 	cmd.Format = max(cmd.Format, formats.Oldest)
 	cmd.Term, cmd.AtUnixMs = l.term, l.shard.requests.WallClock().UnixMilli()
 	data := shardpb.MustMarshal(cmd)
 	if len(data) > lease.MaxCommandBytes {
-		done(routing.ErrTooLarge) // no replica could decode it
+		done(nil, routing.ErrTooLarge) // no replica could decode it
 		return
 	}
-	l.proposals = append(l.proposals, consensus.Proposal{
-		Data: data, RequiredTerm: l.term, Done: func(_ any, err error) {
-			if l.shard.leader == l {
-				done(err)
-			}
-		},
-	})
+	l.proposals = append(l.proposals, consensus.Proposal{Data: data, RequiredTerm: l.term, Done: done})
 }
 
 // claimInitialRanges proposes a ClaimInitialRanges command. The first one gives a new group the ranges

@@ -142,28 +142,6 @@ func (l *shardLeader) trimRegistrations(q *shardpb.IdleLeasesQuery) queryReply {
 	return queryReply{pending: promise}
 }
 
-// reportUnusedNamespaces tells home groups immediately in which namespaces their leases have no locks any more (R11),
-// so that a one-shot lease ends with its last lock. A lost report is not repeated: trimming makes up for it.
-func (l *shardLeader) reportUnusedNamespaces() {
-	if len(l.participant.unusedRemoteNamespaces) == 0 {
-		return
-	}
-	byHome := make(map[uint64][]*leasepb.EmptyRemoteLease)
-	for _, d := range l.participant.unusedRemoteNamespaces {
-		report := &leasepb.EmptyRemoteLease{Lease: d.Lease[:], Namespace: d.Namespace, DecisionNumber: d.DecisionNumber}
-		byHome[d.Lease.HomeHash()] = append(byHome[d.Lease.HomeHash()], report)
-	}
-	l.participant.unusedRemoteNamespaces = nil
-	for _, home := range slices.Sorted(maps.Keys(byHome)) {
-		for reports := range slices.Chunk(byHome[home], maxAcksPerEntry) {
-			cmd := unlistCommand(reports)
-			cmd.AtUnixMs = l.shard.requests.WallClock().UnixMilli()
-			ignore := func(time.Duration, *leasepb.Result, error) {}
-			sendMessage(l, home, routing.Message{Command: cmd}, routing.GoneWithin, ignore)
-		}
-	}
-}
-
 func unlistCommand(leases []*leasepb.EmptyRemoteLease) *leasepb.Command {
 	op := &leasepb.RemoteLeasesEmpty{Leases: leases}
 	return &leasepb.Command{Op: &leasepb.Command_RemoteLeasesEmpty{RemoteLeasesEmpty: op}}

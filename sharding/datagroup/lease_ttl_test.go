@@ -190,6 +190,7 @@ func TestForcedReleaseIsNotedByTheHomeGroup(t *testing.T) {
 	if !forced.heard || len(forced.result.GetReleased()) != 1 || h.view("x").HoldersCount != 0 {
 		t.Errorf("%+v, %v", forced, h.view("x"))
 	}
+	h.pass(reportDelay)
 	h.expect("empty")
 }
 

@@ -7,9 +7,12 @@ import (
 	"lockd/sharding/routing"
 )
 
-// ScreenProposal returns the refusal of a command for namespaces that the group does not serve, or nil. Package
-// consensus calls it before the leader appends the command. Senders retry for as long as a range is frozen or a group
-// is closed, and each retry would otherwise be a replicated write (R38).
+// ScreenProposal returns the result of a command that the leader must not append now, or nil. Package consensus calls
+// it before the leader appends the command.
+//
+// It refuses commands for namespaces that the group does not serve. Senders retry for as long as a range is frozen or a
+// group is closed, and each retry would otherwise be a replicated write (R38). It also postpones an acquire whose
+// Prepares go first (R44).
 func (s *Shard) ScreenProposal(data []byte) (refusal any) {
 	cmd, err := s.decodeProposal(data)
 	if err != nil {
@@ -17,6 +20,13 @@ func (s *Shard) ScreenProposal(data []byte) (refusal any) {
 	}
 	if result := s.State.RefuseMisrouted(cmd); result != nil {
 		return result
+	}
+	if s.leader == nil {
+		return nil
+	}
+	if postponed := s.leader.coordinator.startEarlyRound(cmd); postponed != nil {
+		s.forgetDecoded(data)
+		return postponed
 	}
 	return nil
 }

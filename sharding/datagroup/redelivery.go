@@ -45,13 +45,17 @@ func (c *coordinator) deliver(d delivery) {
 	})
 }
 
-// destination returns 0 while this node has no topology.
 func (c *coordinator) destination(d delivery) consensus.GroupID {
-	t := c.leader.shard.requests.Topology()
-	if t == nil {
+	return c.leader.groupForHash(lease.HashNamespace(d.namespace))
+}
+
+// groupForHash returns 0 while this node has no topology.
+func (l *shardLeader) groupForHash(hash uint64) consensus.GroupID {
+	t := l.shard.requests.Topology()
+	if t == nil || t.Ring == nil {
 		return 0
 	}
-	return t.Ring.GroupForHash(lease.HashNamespace(d.namespace))
+	return t.Ring.GroupForHash(hash)
 }
 
 func (c *coordinator) addToBacklog(d delivery) {

@@ -126,11 +126,16 @@ func (s *Shard) decodeProposal(data []byte) (*leasepb.Command, error) {
 // decodeEntry returns the command of an entry with data.
 func (s *Shard) decodeEntry(data []byte) (*leasepb.Command, error) {
 	if cmd := s.checkedCommands[&data[0]]; cmd != nil {
-		delete(s.checkedCommands, &data[0])
-		s.checkedBytes -= len(data)
+		s.forgetDecoded(data)
 		return cmd, nil
 	}
 	return lease.DecodeCommand(data)
+}
+
+// forgetDecoded undoes keepDecoded.
+func (s *Shard) forgetDecoded(data []byte) {
+	delete(s.checkedCommands, &data[0])
+	s.checkedBytes -= len(data)
 }
 
 // Apply implements consensus.StateMachine. On a leader its result is that of handleApplied,

@@ -64,6 +64,8 @@ type coordinator struct {
 	transactionAttempts map[lease.TransactionID]*transactionAttempt
 	attemptWakeAt       time.Duration                              // when the first attempt must be woken; 0: none
 	outcomePromises     map[lease.TransactionID][]*routing.Promise // requests that wait for the end of a transaction
+	// delayedFinishes are the committed transactions whose Finish commands wait for a release (R45).
+	delayedFinishes map[lease.ID]lease.TransactionID
 	// unresolvedIntents counts the unacknowledged Finish commands of committed
 	// transactions. delayedTerminations are ended leases that wait for these
 	// acknowledgments.
@@ -89,6 +91,7 @@ func newCoordinator() coordinator {
 		unresolvedIntents: make(map[leaseInNamespace]int), delayedTerminations: make(map[leaseInNamespace]*leasepb.DropRemoteLease),
 		terminatingLeases: make(map[lease.ID]bool), blockedOnTermination: make(map[lease.ID][]*blockedRequest),
 		postponedEmptyReports: make(map[lease.ID][]lease.EmptyRemoteLease),
+		delayedFinishes:       make(map[lease.ID]lease.TransactionID),
 		backlogs:              make(map[consensus.GroupID]*backlog),
 	}
 }
@@ -127,6 +130,7 @@ type transactionAttempt struct {
 	wakeAt            time.Duration
 	restartPlan       *roundPlan // for a restart that is proposed
 	deciding          bool
+	early             *earlyRound // nil once the transaction has a record
 
 	proposedVerdict leasepb.Verdict // the decision that is proposed
 	decidedAt       time.Duration   // when it was proposed
@@ -149,6 +153,15 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 	if t == nil || t.Committed {
 		return
 	}
+	d := c.addAttempt(t, p)
+	if d.round == roundAtOnce && slices.ContainsFunc(d.participants, func(p *participantNamespace) bool { return p.inHomeGroup && !p.hasVoted() }) {
+		d.round = roundWalk // a lock of this group is blocked already
+	}
+	d.advanceRound(c.leader.now)
+}
+
+// addAttempt registers a round that has sent nothing yet.
+func (c *coordinator) addAttempt(t *lease.Transaction, p roundPlan) *transactionAttempt {
 	d := &transactionAttempt{roundPlan: p, leader: c.leader, transaction: t, checkpointedAt: c.leader.now}
 	for i, r := range t.Locks {
 		at := slices.IndexFunc(d.participants, func(p *participantNamespace) bool { return p.namespace == r.Namespace })
@@ -157,16 +170,35 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 			d.participants = append(d.participants, &participantNamespace{namespace: r.Namespace, inHomeGroup: t.IsLocal[i]})
 		}
 		d.participants[at].locks = append(d.participants[at].locks, r)
-		if t.Tokens[i] != 0 {
-			d.participants[at].votes = append(d.participants[at].votes, &leasepb.PreparedLock{Namespace: r.Namespace, Lock: r.Lock, Token: t.Tokens[i]})
-		}
 	}
 	slices.SortFunc(d.participants, func(a, b *participantNamespace) int { return strings.Compare(a.namespace, b.namespace) })
-	if d.round == roundAtOnce && slices.ContainsFunc(d.participants, func(p *participantNamespace) bool { return p.inHomeGroup && !p.hasVoted() }) {
-		d.round = roundWalk // a lock of this group is blocked already
+	d.addHomeVotes()
+	c.transactionAttempts[t.ID] = d
+	return d
+}
+
+// addHomeVotes counts the intents that the transaction has in this group as votes.
+func (d *transactionAttempt) addHomeVotes() {
+	for i, r := range d.transaction.Locks {
+		if token := d.transaction.Tokens[i]; token != 0 {
+			p := d.participant(r.Namespace)
+			p.votes = append(p.votes, &leasepb.PreparedLock{Namespace: r.Namespace, Lock: r.Lock, Token: token})
+		}
 	}
-	c.transactionAttempts[id] = d
-	d.advanceRound(c.leader.now)
+}
+
+// participant returns the participant for one of the transaction's namespaces.
+func (d *transactionAttempt) participant(namespace string) *participantNamespace {
+	isNamed := func(p *participantNamespace) bool { return p.namespace == namespace }
+	return d.participants[slices.IndexFunc(d.participants, isNamed)]
+}
+
+// votes returns the votes of all participants.
+func (d *transactionAttempt) votes() (votes []*leasepb.PreparedLock) {
+	for _, p := range d.participants {
+		votes = append(votes, p.votes...)
+	}
+	return votes
 }
 
 // mayWaitForLocks tells whether the transaction may wait for locks that others hold. A
@@ -177,6 +209,17 @@ func (d *transactionAttempt) mayWaitForLocks() bool {
 }
 
 func (p *participantNamespace) hasVoted() bool { return len(p.votes) == len(p.locks) }
+
+func (p *participantNamespace) setVotes(grants []*leasepb.Grant) {
+	p.votes = nil
+	for _, g := range grants {
+		v := &leasepb.PreparedLock{Namespace: g.Namespace, Lock: g.Lock, Token: g.Token, Slots: g.Slots}
+		if g.AtUnixMs != 0 {
+			v.Owner, v.AtUnixMs = g.Owner, g.AtUnixMs
+		}
+		p.votes = append(p.votes, v)
+	}
+}
 
 // advanceRound sends the next Prepare commands, or proposes the commit if all participants have voted.
 func (d *transactionAttempt) advanceRound(now time.Duration) {
@@ -193,8 +236,8 @@ func (d *transactionAttempt) advanceRound(now time.Duration) {
 		d.queueInNamespace(now, d.participants[slices.IndexFunc(d.participants, open)])
 		return
 	case roundPivot:
-		if at := slices.IndexFunc(d.participants, func(p *participantNamespace) bool { return p.namespace == d.pivotNamespace }); !d.participants[at].hasVoted() {
-			d.queueInNamespace(now, d.participants[at])
+		if pivot := d.participant(d.pivotNamespace); !pivot.hasVoted() {
+			d.queueInNamespace(now, pivot)
 			return
 		}
 	}
@@ -281,9 +324,14 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	onVote := func(now time.Duration, answer *leasepb.Result, _ error) {
 		p.openPrepare = nil
 		l.observePhase(phasePrepare, now-began)
-		if l.coordinator.transactionAttempts[d.transaction.ID] == d && !d.deciding {
-			d.handleVote(now, p, answer)
+		if l.coordinator.transactionAttempts[d.transaction.ID] != d || d.deciding {
+			return
 		}
+		if d.early != nil {
+			d.handleEarlyVote(p, answer)
+			return
+		}
+		d.handleVote(now, p, answer)
 	}
 	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
 }
@@ -296,14 +344,7 @@ func (d *transactionAttempt) handleVote(now time.Duration, p *participantNamespa
 	}
 	switch r.Code {
 	case leasepb.Code_OK:
-		p.votes = nil
-		for _, g := range r.Grants {
-			v := &leasepb.PreparedLock{Namespace: g.Namespace, Lock: g.Lock, Token: g.Token, Slots: g.Slots}
-			if g.AtUnixMs != 0 {
-				v.Owner, v.AtUnixMs = g.Owner, g.AtUnixMs
-			}
-			p.votes = append(p.votes, v)
-		}
+		p.setVotes(r.Grants)
 		if !p.hasVoted() {
 			d.retryOrAbort(now)
 			return
@@ -380,6 +421,10 @@ func (d *transactionAttempt) scheduleWakeup(at time.Duration) {
 // with intents for too long.
 func (d *transactionAttempt) handleWakeup(now time.Duration) {
 	d.wakeAt = 0
+	if d.early != nil {
+		d.proposeAcquire(nil)
+		return
+	}
 	if d.queuedParticipant == nil {
 		d.proposeRestart(roundPlan{round: roundWalk})
 		return
@@ -411,11 +456,13 @@ func (d *transactionAttempt) proposeCommit() {
 		d.wakeAt = 0 // all locks are reserved: no restart now
 		return
 	}
-	var votes []*leasepb.PreparedLock
-	for _, p := range d.participants {
-		votes = append(votes, p.votes...)
-	}
-	d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_COMMIT, Locks: votes}, nil)
+	d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_COMMIT, Locks: d.votes()}, nil)
+}
+
+// proposeWithdrawal aborts the transaction for a release that has met one of its intents.
+func (d *transactionAttempt) proposeWithdrawal() {
+	abort := &leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, Detail: WithdrawnDetail}
+	d.proposeDecision(abort, nil)
 }
 
 // proposeDecision proposes a decision, again if that fails, until it is applied.
@@ -502,9 +549,19 @@ func (c *coordinator) departNow(of lease.ID) {
 // until each has acknowledged it.
 func (c *coordinator) resolveRemoteIntents(t *lease.Transaction) {
 	for _, namespace := range t.Unacknowledged {
-		c.unresolvedIntents[leaseInNamespace{t.Lease, namespace}]++
-		c.deliver(delivery{namespace, func(done func(error)) { c.resolveIntentsIn(t, namespace, done) }})
+		c.deliverFinish(t, namespace)
 	}
+}
+
+func (c *coordinator) deliverFinish(t *lease.Transaction, namespace string) {
+	c.unresolvedIntents[leaseInNamespace{t.Lease, namespace}]++
+	c.deliver(delivery{namespace, func(done func(error)) { c.resolveIntentsIn(t, namespace, done) }})
+}
+
+// acknowledgeFinish notes for the log that a participant has no intent of the transaction left.
+func (c *coordinator) acknowledgeFinish(t *lease.Transaction, namespace string) {
+	ack := &leasepb.FinishedAck{Lease: t.Lease[:], Number: t.ID.Number, Namespaces: []string{namespace}}
+	c.resolvedIntentsAcks = append(c.resolvedIntentsAcks, ack)
 }
 
 // leaseInNamespace identifies the locks of a lease in a namespace of another group.
@@ -519,8 +576,7 @@ func (c *coordinator) resolveIntentsIn(t *lease.Transaction, namespace string, d
 		if err == nil {
 			c.leader.observePhase(phaseFinish, now-began)
 			c.noteIntentsResolved(leaseInNamespace{t.Lease, namespace})
-			ack := &leasepb.FinishedAck{Lease: t.Lease[:], Number: t.ID.Number, Namespaces: []string{namespace}}
-			c.resolvedIntentsAcks = append(c.resolvedIntentsAcks, ack)
+			c.acknowledgeFinish(t, namespace)
 		}
 		done(err)
 	})
@@ -553,6 +609,7 @@ func (c *coordinator) terminateRemoteLeases(id lease.ID) {
 	if c.terminatingLeases[id] {
 		return
 	}
+	c.sendDelayedFinish(id)
 	for _, drop := range c.leader.shard.State.DropCommands(id) {
 		c.terminatingLeases[id] = true
 		if in := (leaseInNamespace{id, drop.Namespace}); c.unresolvedIntents[in] > 0 {
@@ -647,12 +704,15 @@ func (c *coordinator) followTransactions(cmd *leasepb.Command, o *lease.Outcome)
 			defer c.resolveRemoteIntents(t)
 		}
 	}
+	if a := cmd.GetAcquire(); a.GetEarlyRound() != nil {
+		c.followEarlyRound(lease.EarlyTransactionID(a))
+	}
 	c.departEarly(cmd.GetRemoteLeasesEmpty())
 	c.endAttempts(o.DecidedTransactions)
 	for _, n := range o.TransactionsToCoordinate {
 		if next != nil {
 			c.startRound(n, *next)
-		} else if t := c.leader.shard.State.Transaction(n); t != nil {
+		} else if t := c.leader.shard.State.Transaction(n); t != nil && c.transactionAttempts[n] == nil {
 			c.startRound(n, c.planFromLog(t))
 		}
 	}

@@ -450,17 +450,20 @@ func (c *coordinator) answerStatusQuery(q *shardpb.TransactionQuery) queryReply 
 		return queryReply{err: lease.ErrWrongGroup}
 	}
 	id := lease.TransactionID{HomeHash: q.Home, Number: q.Number}
-	t := c.leader.shard.State.Transaction(id)
-	if t == nil || t.Committed {
+	t, d := c.leader.shard.State.Transaction(id), c.transactionAttempts[id]
+	switch {
+	case d != nil && d.early != nil: // it has no record yet, and can still commit (R44)
+		if q.Abort {
+			d.proposeAcquire(nil) // continueEarlyRound aborts it
+		}
+	case t == nil || t.Committed:
 		return queryReply{message: c.transactionOutcome(t)}
-	}
-	d := c.transactionAttempts[id]
-	if d == nil { // no attempt coordinates it
+	case d == nil: // no attempt coordinates it
 		c.leader.proposeCommand(&leasepb.Command{Op: &leasepb.Command_Decide{Decide: &leasepb.Decide{
 			Transaction: t.ID.Message(), Verdict: leasepb.Verdict_VERDICT_ABORT,
 		}}}, func(error) {})
-	} else if q.Abort && !d.deciding {
-		d.proposeDecision(&leasepb.Decide{Verdict: leasepb.Verdict_VERDICT_ABORT, Code: leasepb.Code_LOCK_HELD, Detail: WithdrawnDetail}, nil)
+	case q.Abort && !d.deciding:
+		d.proposeWithdrawal()
 	}
 	if !q.Abort {
 		return queryReply{message: &shardpb.TransactionOutcome{Outcome: shardpb.Outcome_OUTCOME_PENDING}}

@@ -461,7 +461,7 @@ func TestR11HomeIsToldOfTheLastRelease(t *testing.T) {
 		h.do(&leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{
 			Lease: id[:], Namespace: "jobs", Locks: []*leasepb.ReleaseRef{{Namespace: "jobs", Lock: lock}},
 		}}})
-		h.pass(0)
+		h.pass(reportDelay)
 	}
 	release("x")
 	h.expect()

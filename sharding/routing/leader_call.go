@@ -27,11 +27,14 @@ type ReplicaCall struct {
 }
 
 // Applied takes the untyped value that package consensus passes on from a state machine: a message,
-// an error or a PendingAnswer.
+// an error, a PendingAnswer or a *PostponedProposal.
 func (c *ReplicaCall) Applied(value any, err error) {
 	switch got := value.(type) {
 	case error:
 		err = got
+	case *PostponedProposal:
+		got.Done = c.Applied
+		return
 	case PendingAnswer:
 		c.pending = got
 		got.Then(c.Answered)
@@ -54,6 +57,12 @@ func (c *ReplicaCall) Applied(value any, err error) {
 	}
 	answer, _ := value.(proto.Message)
 	c.Answered(answer, err)
+}
+
+// PostponedProposal is the result of a proposal that the leader has not appended, and will propose itself later.
+type PostponedProposal struct {
+	// Done takes the place of consensus.Proposal.Done. The proposer sets it when it receives the value.
+	Done func(value any, err error)
 }
 
 // Cancel tells the group that the answer is not needed any more or, with linkLost, that it would

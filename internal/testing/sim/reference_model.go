@@ -435,15 +435,21 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 	if d := cmd.GetDecide(); d != nil && o.Result.Code == leasepb.Code_OK {
 		s.eventCounts["transactions: "+d.Verdict.String()]++
 		t := pending[lease.TransactionID{HomeHash: d.Transaction.HomeHash, Number: d.Transaction.Number}]
-		for _, v := range d.Locks {
-			k := grantKey{lockName{v.Namespace, v.Lock}, t.Lease, v.Token}
-			if known := w.grantRecord(k); d.Verdict == leasepb.Verdict_VERDICT_COMMIT && !known.wasGranted {
-				known.isDecided = true
-				w.expectWithinSecond("grants that reached other groups", k, func() bool { return known.wasGranted || w.leaseLifetime(t.Lease).endedAt != 0 })
-			}
-		}
 		if d.Verdict == leasepb.Verdict_VERDICT_COMMIT {
+			w.noteCommit(t.Lease, d.Locks)
 			return
+		}
+	}
+	if a := cmd.GetAcquire(); a.GetEarlyRound() != nil {
+		switch id := lease.EarlyTransactionID(a); {
+		case slices.Contains(o.DecidedTransactions, id):
+			s.eventCounts["early rounds: committed"]++
+			w.noteCommit(lease.IDFromBytes(a.Lease), a.EarlyRound.Votes)
+			return
+		case slices.Contains(o.TransactionsToCoordinate, id):
+			s.eventCounts["early rounds: continued"]++
+		default:
+			s.eventCounts["early rounds: aborted"]++
 		}
 	}
 	for _, n := range o.DecidedTransactions {
@@ -459,6 +465,18 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 	s.eventCounts["remote leases without locks"] += len(o.EmptyRemoteLeases)
 	if len(o.DecidedTransactions) > 0 && cmd.GetEndLease() != nil || cmd.GetExpire() != nil {
 		s.eventCounts["leases that ended during a transaction"] += len(o.DecidedTransactions)
+	}
+}
+
+// noteCommit records that the voted locks must be granted, unless the lease ends first.
+func (w *referenceModel) noteCommit(of lease.ID, votes []*leasepb.PreparedLock) {
+	for _, v := range votes {
+		k := grantKey{lockName{v.Namespace, v.Lock}, of, v.Token}
+		if known := w.grantRecord(k); !known.wasGranted {
+			known.isDecided = true
+			isSettled := func() bool { return known.wasGranted || w.leaseLifetime(of).endedAt != 0 }
+			w.expectWithinSecond("grants that reached other groups", k, isSettled)
+		}
 	}
 }
 

@@ -1,0 +1,159 @@
+package lease
+
+import (
+	"cmp"
+
+	"lockd/lease/leasepb"
+)
+
+// An acquire that creates its lease need not write a record before its Prepares (R44). The home leader sends them
+// first, in an early round, and then proposes the acquire with their votes. If that entry begins the transaction under
+// the round's number, and has all votes, it commits too: the home group is the "last agent" of Samaras et al.
+// (Two-Phase Commit Optimizations in a Commercial Distributed Environment, 1995). In every other case the entry does
+// what it would do without the round, so keys, withdrawals and quotas have no further rules.
+
+// earlyBit marks the number of an early round. The other bits are random, because the counter gives out numbers only
+// in entries.
+const earlyBit = 1 << 63
+
+func isEarlyNumber(number uint64) bool { return number&earlyBit != 0 }
+
+// numberPrecedes orders two different numbers of the rounds, commits or registrations of one lease. An early round
+// creates its lease, so its number comes first.
+func numberPrecedes(a, b uint64) bool { return isEarlyNumber(a) || !isEarlyNumber(b) && a < b }
+
+// EarlyTransactionID returns the id of the early round of an acquire that has one.
+func EarlyTransactionID(a *leasepb.Acquire) TransactionID {
+	return TransactionID{HomeHash: IDFromBytes(a.Lease).HomeHash(), Number: a.EarlyRound.Number}
+}
+
+// MayPrepareEarly reports whether a command is an acquire that will probably begin a transaction for a new lease, and
+// find its locks in this group free. It changes nothing.
+func (s *State) MayPrepareEarly(cmd *leasepb.Command) bool {
+	a := cmd.GetAcquire()
+	if a.GetOneShot() == nil || len(a.Locks) < 2 || s.followsOldRule(oldNoEarlyRounds) {
+		return false
+	}
+	if !s.NewWork(cmd)[0] || !s.isValidEarlyTicket(s.counter) {
+		return false
+	}
+	hasLockElsewhere := false
+	for _, r := range a.Locks {
+		w := newRequestedLock(r)
+		w.needsGrant = true
+		// A Prepare resizes its lock immediately, but the acquire may turn out to be a retry or to be withdrawn.
+		if w.resizes || s.isLocallyBlocked(w) {
+			return false
+		}
+		hasLockElsewhere = hasLockElsewhere || !s.ownsNamespace(r.Namespace)
+	}
+	return hasLockElsewhere
+}
+
+// PlanEarlyRound returns the early round of an acquire for which MayPrepareEarly is true, and the transaction that its
+// entry would begin. random must be drawn anew even for a copy of the same command: the abort of the first copy's
+// round could otherwise remove the intents of the second. It changes nothing.
+func (s *State) PlanEarlyRound(a *leasepb.Acquire, random uint64) (*leasepb.EarlyRound, *Transaction) {
+	round := &leasepb.EarlyRound{Number: earlyBit | random, Ticket: s.counter}
+	id, owner := IDFromBytes(a.Lease), cmp.Or(a.Owner, a.OneShot.Owner)
+	t := &Transaction{
+		ID: TransactionID{HomeHash: id.HomeHash(), Number: round.Number}, Lease: id, OneShot: true,
+		Owner: owner, OwnerOfLease: owner == a.OneShot.Owner, NamesOwner: namesOwner(a), Metadata: a.Metadata,
+		MayWaitForLocks: a.WaitMs > 0, Locks: a.Locks, Tokens: make([]uint64, len(a.Locks)),
+	}
+	for _, r := range a.Locks {
+		t.IsLocal = append(t.IsLocal, s.ownsNamespace(r.Namespace))
+	}
+	return round, t
+}
+
+// isValidEarlyTicket reports whether no range has been activated or thawed here, and no group has been lost, since the
+// counter had the given value. After either, an intent may be gone although its vote has arrived: a group that had
+// the home or the intent meanwhile found no record of the transaction.
+func (s *State) isValidEarlyTicket(ticket uint64) bool { return ticket >= s.tickets.least }
+
+// continuesEarlyRound reports whether the transaction of an acquire takes the number of its early round, and with it
+// the round's intents.
+func (s *State) continuesEarlyRound(a *acquireContext) bool {
+	round := a.cmd.EarlyRound
+	if round == nil || a.lease != nil || a.isRepeat || !s.hasLockElsewhere(s.scratch.requestedLocks) {
+		return false
+	}
+	return s.isValidEarlyTicket(round.Ticket) && s.transaction(EarlyTransactionID(a.cmd)) == nil
+}
+
+// votedEntries returns the holders that other groups have promised, in the order of the request and with nil for the
+// locks of this group. It returns nil if a vote is missing or malformed.
+func (s *State) votedEntries(t *transaction, votes []*leasepb.PreparedLock) []*lockEntry {
+	entries := make([]*lockEntry, len(t.requestedLocks))
+	for i, w := range t.requestedLocks {
+		if s.ownsNamespace(w.lock.namespace) {
+			continue
+		}
+		v := voteFor(w.lock, votes)
+		if v.GetToken() == 0 {
+			return nil
+		}
+		slots, isValid := w.votedSlots(v)
+		if !isValid {
+			return nil
+		}
+		entries[i] = s.remoteHolder(t, w, v, slots)
+	}
+	return entries
+}
+
+// commitEarlyRound grants all locks of a transaction that was never pending. remote is the result of votedEntries.
+func (s *State) commitEarlyRound(l *lease, t *transaction, number uint64, remote []*lockEntry) *leasepb.Result {
+	t.number, t.decisionNumber = number, number
+	t.attempts, t.recipients = nil, s.rememberedRecipients(t.attempts)
+	for i, w := range t.requestedLocks {
+		p := remote[i]
+		if p == nil {
+			p = s.grantLock(l, w, t.owner, t.metadata, t.recipients)
+		} else {
+			t.unacknowledged = insertName(t.unacknowledged, w.lock.namespace)
+		}
+		t.tokens = append(t.tokens, p.token)
+		s.scratch.grantedEntries = append(s.scratch.grantedEntries, p)
+	}
+	for _, namespace := range t.unacknowledged {
+		s.listNamespace(l, namespace, t.decisionNumber)
+	}
+	s.transactions.Set(t)
+	s.startLeaseTTL(l)
+	s.outcome.DecidedTransactions = append(s.outcome.DecidedTransactions, t.id())
+	if s.scratch.dropsResult {
+		return s.newResult()
+	}
+	return resultGranted(l, s.scratch.grantedEntries)
+}
+
+// newDecisionNumber returns the number of a commit (R11). That of an early round is the number of the round, which a
+// participant knows without a Finish (R45).
+func (s *State) newDecisionNumber(t *transaction) uint64 {
+	if isEarlyNumber(t.number) {
+		return t.number
+	}
+	return s.nextNumber()
+}
+
+// finishByRelease turns the intents of an early round into holders if a release names their tokens (R45). Such a round
+// has created its lease, so only a client that was told of the commit has the secret that a release needs.
+func (s *State) finishByRelease(l *lease, locks []*leasepb.ReleaseRef) {
+	if !l.isRemote || l.uses.intents == 0 {
+		return
+	}
+	for _, r := range locks {
+		k := s.lockRecord(lockName{r.Namespace, r.Lock})
+		if k == nil || k.intent == nil {
+			continue
+		}
+		x := k.intent
+		isReleasedGrant := x.lease == l.id && x.token == r.Token && !x.alreadyHeld
+		if isReleasedGrant && isEarlyNumber(x.transactionID.Number) {
+			s.resolveIntent(l, x, true, nil)
+			s.listNamespace(l, r.Namespace, x.transactionID.Number)
+		}
+	}
+}

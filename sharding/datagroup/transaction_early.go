@@ -1,0 +1,176 @@
+package datagroup
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"lockd/lease"
+	"lockd/lease/leasepb"
+	"lockd/sharding/routing"
+)
+
+// The coordinator's side of an early round, whose Prepares precede the entry of the acquire (R44). Until that entry
+// is applied, the round exists only as a transactionAttempt of this leader. It never queues, and decides nothing: as
+// soon as anything but a vote happens, the leader proposes the acquire without votes, and the round continues as the
+// first one of an ordinary transaction.
+
+const (
+	// earlyRoundPatience is how long the acquire waits for the votes. Its wait begins only with its entry, so
+	// maxEarlyRoundPatience keeps the response within routing.AnswerTimeout even if the patience is scaled.
+	earlyRoundPatience    = 250 * time.Millisecond
+	maxEarlyRoundPatience = time.Second
+	// finishDelay is how long the Finish commands of an early round wait for a release that makes them unnecessary
+	// (R45). Watchers of a lock in another group see its grant that much later. The time is rounded up to a multiple
+	// of finishGranularity, so that many transactions share the entry of their acknowledgments.
+	finishDelay       = 50 * time.Millisecond
+	finishGranularity = 25 * time.Millisecond
+)
+
+// earlyRound is the part of a transactionAttempt that it has until the entry of its acquire is applied.
+type earlyRound struct {
+	command    *leasepb.Command
+	caller     *routing.PostponedProposal
+	isProposed bool
+	// refuser is the first participant that has not voted yes. refusal is its result, or nil if it has not responded.
+	refuser *participantNamespace
+	refusal *leasepb.Result
+}
+
+// startEarlyRound takes a client's command over, or returns nil if the command must be appended as it is.
+func (c *coordinator) startEarlyRound(cmd *leasepb.Command) *routing.PostponedProposal {
+	l := c.leader
+	if !l.shard.State.MayPrepareEarly(cmd) {
+		return nil
+	}
+	var random [8]byte
+	routing.MustReadRandom(l.shard.requests.RandomSource, random[:])
+	round, t := l.shard.State.PlanEarlyRound(cmd.GetAcquire(), binary.BigEndian.Uint64(random[:]))
+	if c.transactionAttempts[t.ID] != nil {
+		return nil
+	}
+	cmd.Format, cmd.GetAcquire().EarlyRound = l.shard.State.Format(), round
+	d := c.addAttempt(t, roundPlan{round: roundAtOnce})
+	d.early = &earlyRound{command: cmd, caller: &routing.PostponedProposal{}}
+	l.scheduleTask(0, d.sendEarlyPrepares) // at the end of this turn, when l.now is current
+	return d.early.caller
+}
+
+func (d *transactionAttempt) sendEarlyPrepares() {
+	l := d.leader
+	d.transactionBegan = l.now
+	if d.early == nil || d.early.isProposed { // a move has come between
+		return
+	}
+	for _, p := range d.participants {
+		if !p.inHomeGroup {
+			d.sendPrepare(p, 0, false)
+		}
+	}
+	d.scheduleWakeup(l.now + min(l.shard.requests.ScaleTimeout(earlyRoundPatience), maxEarlyRoundPatience))
+}
+
+// handleEarlyVote handles a participant's result, or nil if it did not respond in time.
+func (d *transactionAttempt) handleEarlyVote(p *participantNamespace, r *leasepb.Result) {
+	if r != nil && r.Code == leasepb.Code_OK {
+		p.setVotes(r.Grants)
+	}
+	if !p.hasVoted() && d.early.refuser == nil {
+		d.early.refuser, d.early.refusal = p, r
+	}
+	isAwaited := func(p *participantNamespace) bool { return !p.inHomeGroup && !p.hasVoted() }
+	if d.early.refuser != nil || d.leader.groupBackup.holdsCommits {
+		d.proposeAcquire(nil)
+	} else if !slices.ContainsFunc(d.participants, isAwaited) {
+		d.proposeAcquire(d.votes())
+	}
+}
+
+// proposeAcquire proposes the entry of an early round, unless that is done. With votes, the entry may commit.
+func (d *transactionAttempt) proposeAcquire(votes []*leasepb.PreparedLock) {
+	l, early := d.leader, d.early
+	if early.isProposed {
+		return
+	}
+	early.isProposed, d.wakeAt, d.decidedAt = true, 0, l.now
+	early.command.GetAcquire().EarlyRound.Votes = votes
+	l.proposeForResult(early.command, func(result any, err error) {
+		// If the outcome is unknown, the round must stay pending for as long as this leader responds to queries.
+		if l.shard.leader == l && routing.CertainlyNotDone(err) {
+			l.coordinator.endAttempts([]lease.TransactionID{d.transaction.ID})
+		}
+		early.caller.Done(result, err)
+	})
+}
+
+// isCommitting reports whether an entry that may commit the transaction is proposed, but not yet applied.
+func (d *transactionAttempt) isCommitting() bool {
+	if d.early != nil {
+		return len(d.early.command.GetAcquire().EarlyRound.Votes) > 0
+	}
+	return d.deciding && d.proposedVerdict == leasepb.Verdict_VERDICT_COMMIT
+}
+
+// followEarlyRound updates the coordinator after the entry of an early round.
+func (c *coordinator) followEarlyRound(id lease.TransactionID) {
+	l := c.leader
+	t, d := l.shard.State.Transaction(id), c.transactionAttempts[id]
+	switch {
+	case d == nil || d.early == nil:
+	case t == nil: // the entry had another result, or has begun a transaction under another number
+		c.endAttempts([]lease.TransactionID{id})
+	case t.Committed:
+		l.observePhase(phaseDecide, l.now-d.decidedAt)
+		l.shard.Metrics.decisionCounts[leasepb.Verdict_VERDICT_COMMIT].Add(1)
+		c.delayFinish(t)
+	default:
+		d.continueEarlyRound(t)
+	}
+}
+
+// continueEarlyRound makes the round an ordinary one, and handles what has happened while it had no record.
+func (d *transactionAttempt) continueEarlyRound(t *lease.Transaction) {
+	l, early := d.leader, d.early
+	d.early, d.transaction = nil, t
+	for i, r := range t.Locks {
+		d.participant(r.Namespace).inHomeGroup = t.IsLocal[i] // a freeze may have taken the namespace away
+	}
+	d.addHomeVotes()
+	switch {
+	case len(l.coordinator.outcomePromises[t.ID]) > 0:
+		d.proposeWithdrawal()
+	case early.refuser != nil:
+		d.handleVote(l.now, early.refuser, early.refusal)
+	default:
+		d.advanceRound(l.now)
+	}
+}
+
+func (c *coordinator) delayFinish(t *lease.Transaction) {
+	now, id := c.leader.now, t.Lease
+	c.delayedFinishes[id] = t.ID
+	dueAt := (now + finishDelay).Truncate(finishGranularity) + finishGranularity
+	c.leader.scheduleTask(dueAt-now, func() { c.sendDelayedFinish(id) })
+}
+
+// sendDelayedFinish sends the Finish commands of a lease's early round, if they are still delayed. A namespace that
+// the lease no longer lists needs none: its group has reported that the lease has nothing there (R11).
+func (c *coordinator) sendDelayedFinish(of lease.ID) {
+	id, isDelayed := c.delayedFinishes[of]
+	if !isDelayed {
+		return
+	}
+	delete(c.delayedFinishes, of)
+	// The list counts only together with the record. A move takes both away, and a thaw brings both back.
+	t := c.leader.shard.State.Transaction(id)
+	if t == nil {
+		return
+	}
+	for _, namespace := range t.Unacknowledged {
+		if c.leader.shard.State.ListsNamespace(of, namespace) {
+			c.deliverFinish(t, namespace)
+		} else {
+			c.acknowledgeFinish(t, namespace)
+		}
+	}
+}
