@@ -148,6 +148,7 @@ func (d *transactionAttempt) continueEarlyRound(t *lease.Transaction) {
 
 func (c *coordinator) delayFinish(t *lease.Transaction) {
 	now, id := c.leader.now, t.Lease
+	c.sendDelayedFinish(id) // of an earlier round, if a late copy of its acquire has created the lease again
 	c.delayedFinishes[id] = t.ID
 	dueAt := (now + finishDelay).Truncate(finishGranularity) + finishGranularity
 	c.leader.scheduleTask(dueAt-now, func() { c.sendDelayedFinish(id) })
