@@ -47,8 +47,15 @@ func TestR43RandomScriptsWithPlaces(t *testing.T) {
 	}
 }
 
+func TestR44RandomScriptsWithEarlyRounds(t *testing.T) {
+	first, count := soak.Seed(1), uint64(soak.Size(randomScriptCount, 1000))
+	with := scriptExtras{slots: true, earlyRounds: true}
+	for seed := first; seed != first+count && runRandomScript(t, seed, with); seed++ {
+	}
+}
+
 // scriptExtras are the kinds of requests that only some random scripts have.
-type scriptExtras struct{ slots, alternatives, places bool }
+type scriptExtras struct{ slots, alternatives, places, earlyRounds bool }
 
 func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 	r := rand.New(rand.NewPCG(seed, 7))
@@ -172,6 +179,9 @@ func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 		}
 		if with.places && strings.HasPrefix(line, "acquire") {
 			line += fmt.Sprintf(" place=%d moved=%d", r.Uint64N(s.state.lastArrivalNumber+2), move-1)
+		}
+		if with.earlyRounds && r.IntN(3) == 0 {
+			line = randomEarlyCommand(r, s, lockText(), wait+key)
 		}
 		s.command(line)
 		for range 50 {

@@ -62,7 +62,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // with supersede it replaces others, and with any it asks for one of its locks.
 // rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // place=N [moved=N] is the arrival number to which an acquire returns, and the last move before it left.
-// batch_script_test.go has the commands for batches, and slot_script_test.go the notation for slots.
+// batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots, and
+// txn_early_test.go the one for early rounds.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -305,16 +306,16 @@ func (s *script) apply(line string, c call) {
 		s.printf("  timer %s\n", s.timer(change))
 	}
 	for _, n := range o.DecidedTransactions {
-		s.printf("  over %d\n", n.Number)
+		s.printf("  over %s\n", numberText(n.Number))
 	}
 	for _, n := range o.TransactionsToCoordinate {
-		s.printf("  begun transaction %d\n", n.Number)
+		s.printf("  begun transaction %s\n", numberText(n.Number))
 	}
 	if o.ActiveRangesChanged {
 		s.printf("  moved\n")
 	}
 	for _, d := range o.EmptyRemoteLeases {
-		s.printf("  unused %s %s decision=%d\n", d.Namespace, s.names[d.Lease], d.DecisionNumber)
+		s.printf("  unused %s %s decision=%s\n", d.Namespace, s.names[d.Lease], numberText(d.DecisionNumber))
 	}
 	for _, d := range o.IdleRemoteLeases {
 		s.printf("  idle %s %s\n", d.Namespace, s.names[d.Lease])
@@ -363,7 +364,7 @@ func (s *script) result(r *leasepb.Result) string {
 		text += " keyed"
 	}
 	if r.Transaction != nil {
-		text += fmt.Sprintf(" transaction=%d", r.Transaction.Number)
+		text += " transaction=" + numberText(r.Transaction.Number)
 	}
 	if r.Replayed {
 		text += " replayed"
@@ -447,7 +448,8 @@ func (s *script) locks() {
 		s.printLockEntries(" holders", entries[:l.holders.len()])
 		s.printLockEntries(" queue", entries[l.holders.len():])
 		if x := l.intent; x != nil {
-			s.printf(" intent=(%s:%d%s of %d", s.names[x.lease], x.token, x.slots.text(), x.transactionID.Number)
+			number := numberText(x.transactionID.Number)
+			s.printf(" intent=(%s:%d%s of %s", s.names[x.lease], x.token, x.slots.text(), number)
 			if x.alreadyHeld {
 				s.printf(" own")
 			}
@@ -474,11 +476,12 @@ func (s *script) locks() {
 // ended leases.
 func (s *script) transactions() {
 	s.state.transactions.Scan(func(t *transaction) bool {
-		s.printf("transaction %d %s", t.number, s.names[t.lease])
+		s.printf("transaction %s %s", numberText(t.number), s.names[t.lease])
 		if t.isPending() {
 			s.printf(" pending")
 		} else {
-			s.printf(" committed=%d unacknowledged=%s", t.decisionNumber, strings.Join(t.unacknowledged, ","))
+			s.printf(" committed=%s", numberText(t.decisionNumber))
+			s.printf(" unacknowledged=%s", strings.Join(t.unacknowledged, ","))
 		}
 		for i, w := range t.requestedLocks {
 			s.printf(" %v", w.lock)
@@ -499,7 +502,7 @@ func (s *script) transactions() {
 			return true
 		}
 		for f := range l.remoteNamespaces.all {
-			s.printf(" %s=%d", f.namespace, f.decisionNumber)
+			s.printf(" %s=%s", f.namespace, numberText(f.decisionNumber))
 		}
 		s.printf("\n")
 		return true
@@ -685,6 +688,12 @@ func (s *script) build(c call) *leasepb.Command {
 		if c.has("place") {
 			cmd.Place = &leasepb.Place{ArrivalNumber: c.number("place", 0), LastMove: c.number("moved", 0)}
 		}
+		if c.has("early") {
+			cmd.Term = leader
+			a.EarlyRound = &leasepb.EarlyRound{
+				Number: c.number("early", 0), Ticket: c.number("ticket", s.state.counter), Votes: c.decided(),
+			}
+		}
 		if c.has("withdraw") {
 			MakeWithdrawal(a)
 		}
@@ -813,7 +822,7 @@ func (s *script) checkpoint(c call) *leasepb.CheckpointTimers {
 func (s *script) buildTransaction(c call, cmd *leasepb.Command) {
 	id := s.lease(c)
 	transaction := func(i int) *leasepb.TransactionID {
-		n, err := strconv.ParseUint(c.arg(i), 10, 64)
+		n, err := parseTransactionNumber(c.arg(i))
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -972,7 +981,7 @@ func (c call) number(name string, without uint64) uint64 {
 	if !ok {
 		return without
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
+	n, err := parseTransactionNumber(text)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -39,7 +39,7 @@ func TestTransactions(t *testing.T) {
 		"commit with home group 1", "intents made by the first entry", "commit of an ended lease finished", "release blocked by an intent", "drop of an intent starts a lock-delay",
 		"release in several entries", "proceeded",
 		"registered lease granted", "registered lease queued", "ticket invalidated", "idle lease removed",
-		"slots reported again",
+		"slots reported again", "early round committed",
 	} {
 		if seen[what] == 0 {
 			t.Errorf("never happened: %s", what)
@@ -301,6 +301,9 @@ func (w *world) after(to int, cmd *leasepb.Command, o Outcome) {
 	if d := cmd.GetDecide(); d != nil && o.Result.Code == leasepb.Code_OK {
 		w.decided(to, d)
 	}
+	if a := cmd.GetAcquire(); a.GetEarlyRound() != nil {
+		w.followEarlyRound(to, a, o)
+	}
 	for _, e := range o.Events {
 		name := lockName{namespace: e.Namespace, lock: e.Lock}
 		switch e.Type {
@@ -455,13 +458,21 @@ func (w *world) audit(at int, cmd *leasepb.Command) {
 
 // coordinate adds a transaction that its home group has begun.
 func (w *world) coordinate(home int, id TransactionID) {
-	v := w.groups[home].state.Transaction(id)
-	c := &coordinated{id: v.ID, index: len(w.all), lease: v.Lease, locks: v.Locks, votes: make(map[lockName]uint64)}
-	c.slots = make(map[lockName][]int32)
-	w.all = append(w.all, c)
+	c := w.addCoordinated(w.groups[home].state.Transaction(id))
 	for _, namespace := range c.namespaces() {
 		w.bag = append(w.bag, w.prepare(c, namespace))
 	}
+}
+
+// addCoordinated returns the coordinator's view of a transaction. That of an early round precedes its record.
+func (w *world) addCoordinated(v *Transaction) *coordinated {
+	if i := slices.IndexFunc(w.all, func(c *coordinated) bool { return c.id == v.ID }); i >= 0 {
+		return w.all[i]
+	}
+	c := &coordinated{id: v.ID, index: len(w.all), lease: v.Lease, locks: v.Locks, votes: make(map[lockName]uint64)}
+	c.slots = make(map[lockName][]int32)
+	w.all = append(w.all, c)
+	return c
 }
 
 func (c *coordinated) namespaces() (names []string) {
@@ -685,7 +696,7 @@ func (w *world) step() {
 			m := rapid.SampledFrom(w.keys).Draw(t, "keyed")
 			again := proto.CloneOf(m.cmd)
 			a := again.GetAcquire()
-			a.Attempt = w.attempt(storedKey(again))
+			a.Attempt, a.EarlyRound = w.attempt(storedKey(again)), nil
 			if a.OneShot != nil { // a repeated request creates a new id
 				id := w.newLease(a.Locks[0].Namespace)
 				a.Lease = id[:]
@@ -935,6 +946,7 @@ func (w *world) acquire() {
 		w.deliver(w.acquireInLockGroup(cmd))
 		return
 	}
+	w.prepareEarly(cmd)
 	m := message{hash: id.HomeHash(), cmd: cmd}
 	if r := w.apply(w.groupOf(m.hash), cmd); cmd.Key != nil && (r.Code == leasepb.Code_OK || r.Code == leasepb.Code_QUEUED) {
 		w.keys = append(w.keys, m)
