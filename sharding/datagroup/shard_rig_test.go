@@ -169,7 +169,13 @@ func (r *rig) serveOverLink(cmd *leasepb.Command) (rep *reply, cancel func(linkL
 
 // The methods below implement Group.
 
-func (r *rig) Propose(p consensus.Proposal) { r.log = append(r.log, p) }
+func (r *rig) Propose(p consensus.Proposal) {
+	if result := r.s.ScreenProposal(p.Data); result != nil {
+		p.Done(result, nil)
+		return
+	}
+	r.log = append(r.log, p)
+}
 
 func (r *rig) Query(q any, done func(any, error)) {
 	done(r.s.Query(r.now, r.now, q), nil)
