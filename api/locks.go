@@ -277,8 +277,10 @@ type LockRead struct {
 	AfterIndex      uint64        // with Wait: answer once the lock has changed after this index
 	Wait            time.Duration // 0: answer at once
 	Token           uint64        // have the answer tell whether this token holds the lock; 0: not asked
-	Lease           [20]byte      // have the view's Found tell whether this lease holds the lock; zero: not asked
 	HoldersAfter    uint64        // list only holders with greater tokens
+	// Lease, unless it is zero, has the view's Found tell whether this lease holds the lock. If it does, the view may
+	// lack another lease's grant by a transaction that has just been committed.
+	Lease [20]byte
 }
 
 // LocksPage asks for one page of the locks of a namespace, in order of name.

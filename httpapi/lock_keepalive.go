@@ -100,9 +100,9 @@ func (s *Server) checkLocksHeld(ctx context.Context, renewed *lease.KeepaliveRes
 
 // holdsLock reads a lock linearizably from its own group (R4).
 func (s *Server) holdsLock(ctx context.Context, id lease.ID, l lockToken) (bool, error) {
-	read := api.LockRead{Namespace: string(l.Namespace), Lock: string(l.Lock)}
+	read := api.LockRead{Namespace: string(l.Namespace), Lock: string(l.Lock), Lease: id}
 	if l.Token == 0 {
-		read.Lease, read.HoldersAfter = id, maxSafeInteger // the list of holders is not needed
+		read.HoldersAfter = maxSafeInteger // the list of holders is not needed
 	} else {
 		read.HoldersAfter = uint64(l.Token) - 1 // so the list begins with this grant, if it exists
 	}

@@ -26,12 +26,15 @@ func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 			return queryReply{err: lease.ErrWrongGroup}, nil // the namespace may have moved while the read was blocked
 		}
 		v := s.State.LockAfter(q.Namespace, q.Lock, q.HoldersAfter)
-		v.Found = q.Token != 0 && s.State.IsHeldUnderToken(q.Namespace, q.Lock, q.Token) ||
-			len(q.Lease) > 0 && s.State.HoldsLock(lease.IDFromBytes(q.Lease), q.Namespace, q.Lock)
+		isHeldByLease := len(q.Lease) > 0 && s.State.HoldsLock(lease.IDFromBytes(q.Lease), q.Namespace, q.Lock)
+		v.Found = isHeldByLease || q.Token != 0 && s.State.IsHeldUnderToken(q.Namespace, q.Lock, q.Token)
 		if q.Token != 0 {
 			v.FoundHolder = s.State.HolderWithSlots(q.Namespace, q.Lock, q.Token)
 		}
 		s.leader.fillLockTimes(now, v)
+		if isHeldByLease { // no outcome changes that, and a keepalive must not depend on another lease's home group
+			return queryReply{message: v}, nil
+		}
 		return queryReply{message: v}, s.State.Reservation(q.Namespace, q.Lock)
 	})
 }
