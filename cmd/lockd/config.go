@@ -176,7 +176,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,
 		"`id` from the message of a node that has stopped because members of an earlier cluster call it; lets it "+
 			"serve its new cluster")
-	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount, "`number` of data groups in a new cluster")
+	f.IntVar(&c.Cluster.GroupCount, "groups", c.Cluster.GroupCount,
+		"`number` of data groups in a new cluster; 1 is faster if most requests are multi-locks")
 	f.IntVar(&c.Cluster.ReplicationFactor, "replicas", c.Cluster.ReplicationFactor,
 		"`number` of replicas per group in a new cluster, at most one per node; 1, 3 or 5 of them vote")
 	f.DurationVar(&c.ReplaceAfter, "replace-after", c.ReplaceAfter,
