@@ -34,6 +34,8 @@ func (c *simulatedClient) runScript() {
 			c.useLane()
 		case x < 0.25:
 			c.releaseAndReacquire()
+		case x < 0.4:
+			c.useBriefMultilock()
 		default:
 			c.user.Step()
 		}

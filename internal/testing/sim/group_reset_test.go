@@ -122,6 +122,7 @@ func (r resetScenario) run(t *testing.T, seeds uint64) {
 				loss := &groupLoss{sim: s, closedFor: r.closedFor, afterReset: func() { r.afterReset(s) }}
 				namespace := s.randomNamespace()
 				s.scheduleFault(5*time.Second, func() { s.contendFromEveryHome(namespace, r.contendersWait) })
+				s.scheduleFault(5480*time.Millisecond, func() { s.startBriefMultilocks(6, 20*time.Millisecond) })
 				s.scheduleFault(5500*time.Millisecond, func() { loss.begin(namespace) })
 			},
 		})
@@ -141,7 +142,9 @@ func TestR26GroupResets(t *testing.T) {
 				s.scheduleFault(0, s.injectFaults)
 			}
 		},
-		mustExercise: []string{"groups reset", "holders in lost groups", "leases ended by a reset"},
+		mustExercise: []string{
+			"groups reset", "holders in lost groups", "leases ended by a reset", "early rounds: intents at a reset",
+		},
 	}.run(t, seedCount(60))
 }
 

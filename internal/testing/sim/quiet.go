@@ -7,6 +7,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/sharding/datagroup"
+	"lockd/sharding/routing"
 )
 
 // This file checks that a cluster without clients becomes quiet (R38). It only counts, and knows nothing of who retries
@@ -41,7 +42,7 @@ func (m *checkedMachine) ScreenProposal(data []byte) (refusal any) {
 	if shard, ok := m.StateMachine.(*datagroup.Shard); ok {
 		refusal = shard.ScreenProposal(data)
 	}
-	if refusal != nil {
+	if _, isPostponed := refusal.(*routing.PostponedProposal); refusal != nil && !isPostponed {
 		m.node.sim.eventCounts["commands refused before the log"]++
 	}
 	return refusal

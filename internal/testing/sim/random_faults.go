@@ -137,6 +137,11 @@ var randomFaults = slices.Concat(commonFaults(), []randomFault{
 	}},
 	{"disturbed elections", (*Sim).disturbElections},
 	{"step of a transaction", func(s *Sim) { s.planStepFault(stepFaults, transactionSteps, nil) }},
+	{"step of an early round", func(s *Sim) {
+		s.planStepFault(stepFaults, []string{earlyPrepareStep, earlyCommitStep}, nil)
+		s.startBriefMultilocks(3, time.Second)
+	}},
+	{"commits held for a backup", (*Sim).holdCommits},
 	{"step of a move", func(s *Sim) {
 		s.planStepFault(stepFaults, moveSteps, moveFaultTargets)
 		s.changeGroupsOnce()

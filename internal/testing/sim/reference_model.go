@@ -39,6 +39,8 @@ type referenceModel struct {
 	// stuckIntents are unresolved intents that checkIntentsResolved has found, and that
 	// are still there.
 	stuckIntents map[string]bool
+	// earlyRounds are those of which a group has applied an entry.
+	earlyRounds map[lease.TransactionID]*earlyRoundRecord
 	batchReference
 	placeReference
 	// supersedingCount is the number of superseding requests that were queued or granted.
@@ -74,6 +76,8 @@ type groupRecord struct {
 	raftSafety     *raftSafety
 	lastLeaderAt   time.Duration // when a replica last became the leader
 	requestCount   int           // commands and linearizable queries that have reached a leader
+	commitCount    int           // of transactions
+	heldUntil      time.Duration // until when the leader probably holds commits back for a backup
 }
 
 type entryRecord struct {
@@ -93,6 +97,7 @@ func newReferenceModel(s *Sim) *referenceModel {
 		grantRecords: make(map[grantKey]*grantRecord), acquiresByOwner: make(map[string]*trackedAcquire), newestReadings: make(map[lockName]lockReading), followedMoves: make(map[uint64]*followedMove), openChanges: make(map[uint64]bool),
 		ignoredKeys: make(map[string]bool), batchReference: newBatchReference(),
 		recordPromises: make(map[lease.TimerID]time.Duration), placeReference: newPlaceReference(),
+		earlyRounds: make(map[lease.TransactionID]*earlyRoundRecord),
 	}
 }
 
@@ -333,10 +338,23 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	o := r.fullState.Apply(e.Index, e.Term, cmd)
 	w.checkBatchEntry(r, cmd.GetBatch(), &o, blocked)
 	w.checkMoveStep(r, wasFrozen, cmd, &o)
+	if isCommit(cmd, &o) {
+		r.commitCount++
+	}
 	w.followTransactions(pending, cmd, &o)
+	w.followEarlyRounds(r, cmd, &o)
 	w.checkSingleLocks(r, cmd, &o)
 	w.noteResolvedIntents()
 	switch name := operationName(cmd); {
+	case isEarlyCommit(cmd, &o):
+		r.stepsByIndex[e.Index] = protocolStep{name: earlyCommitStep}
+	case w.precedesRecord(cmd.GetPrepare()):
+		step := protocolStep{name: earlyPrepareStep}
+		if home := w.groupOwning(cmd.GetPrepare().Transaction.HomeHash); home != nil {
+			step.group = home.id
+		}
+		r.stepsByIndex[e.Index] = step
+		w.sim.proposeDuplicate(r.id, bytes.Clone(e.Data), 0)
 	case cmd.GetAcquire() != nil && len(o.TransactionsToCoordinate) > 0:
 		r.stepsByIndex[e.Index] = protocolStep{name: "begin"}
 	case slices.Contains(transactionSteps, name):
@@ -440,17 +458,9 @@ func (w *referenceModel) followTransactions(pending map[lease.TransactionID]*lea
 			return
 		}
 	}
-	if a := cmd.GetAcquire(); a.GetEarlyRound() != nil {
-		switch id := lease.EarlyTransactionID(a); {
-		case slices.Contains(o.DecidedTransactions, id):
-			s.eventCounts["early rounds: committed"]++
-			w.noteCommit(lease.IDFromBytes(a.Lease), a.EarlyRound.Votes)
-			return
-		case slices.Contains(o.TransactionsToCoordinate, id):
-			s.eventCounts["early rounds: continued"]++
-		default:
-			s.eventCounts["early rounds: aborted"]++
-		}
+	if isEarlyCommit(cmd, o) {
+		w.noteCommit(lease.IDFromBytes(cmd.GetAcquire().Lease), cmd.GetAcquire().EarlyRound.Votes)
+		return
 	}
 	for _, n := range o.DecidedTransactions {
 		if d := cmd.GetDecide(); d != nil && d.Detail != datagroup.WithdrawnDetail {
@@ -497,6 +507,7 @@ func (w *referenceModel) checkSingleLocks(r *groupRecord, cmd *leasepb.Command, 
 // removed. Participants can no longer ask for the outcome, so each grant was carried out
 // or its lease has ended.
 func (w *referenceModel) checkForgottenTransaction(t *lease.Transaction) {
+	w.countOmittedFinishes(t.ID)
 	for i, r := range t.Locks {
 		name := lockName{r.Namespace, r.Lock}
 		if known := w.grantRecord(grantKey{name, t.Lease, t.Tokens[i]}); known.isDecided && !known.wasGranted && w.leaseLifetime(t.Lease).endedAt == 0 {

@@ -28,6 +28,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	w.sim.eventCounts["groups reset"]++
 	r := w.groupRecord(id)
 	lost := r.fullState
+	w.countLostEarlyRounds(lost)
 	r.fullState = lease.New()
 	maps.DeleteFunc(w.runningTimers, func(_ lease.TimerID, tm runningTimer) bool { return tm.group == r })
 	w.forgetDecisions(id)

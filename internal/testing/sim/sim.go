@@ -78,7 +78,8 @@ type Sim struct {
 	runningScripts int // threads of clients that have not ended
 	faults         activeFaults
 	healedAt       time.Duration // when all faults ended; 0: not yet
-	clientsEnding  bool          // no client begins new work
+	extraUserCount int
+	clientsEnding  bool // no client begins new work
 
 	clientsPausedUntil time.Duration
 	pausedClients      int

@@ -68,6 +68,11 @@ var exercised = []string{
 	"grants with slots", "grants with resources", "slots granted beside a lock-delay",
 	"superseded waits", "successors ahead of other waiters", "superseding requests queued again",
 	"outranked requests",
+	"early rounds: committed", "early rounds: continued", "early rounds: aborted", "early rounds: with a key",
+	"early rounds: of a repeated request", "early rounds: withdrawn", "early rounds: during a move",
+	"early rounds: during a backup", "early rounds: late duplicates of Prepares", "early rounds: omitted Finishes",
+	"releases that replace a Finish", "moved: intents of early rounds", "holds of commits checked",
+	"step fault at " + earlyPrepareStep, "step fault at " + earlyCommitStep,
 }
 
 // TestSeeds simulates many seeds. No run may break a promise, and all runs together must

@@ -13,9 +13,17 @@ import (
 	"lockd/sharding/routing"
 )
 
-// transactionSteps are the entries of two-phase commit: the first acquire, and then the
-// operations with these names.
-var transactionSteps = []string{"begin", "prepare", "decide", "finish", "finished", "drop_remote_lease", "remote_leases_dropped", "remote_leases_empty"}
+// transactionSteps are the entries of two-phase commit: the first acquire, the
+// operations with these names, and the two steps of an early round.
+var transactionSteps = []string{
+	"begin", "prepare", "decide", "finish", "finished", "drop_remote_lease", "remote_leases_dropped",
+	"remote_leases_empty", earlyPrepareStep, earlyCommitStep,
+}
+
+const (
+	earlyPrepareStep = "early prepare" // a Prepare whose transaction has no record yet (R44)
+	earlyCommitStep  = "early commit"  // the acquire that commits, whose Finish is delayed (R45)
+)
 
 // operationName returns the name of a command's operation, such as "drop_remote_lease".
 func operationName(cmd *leasepb.Command) string {
@@ -36,7 +44,7 @@ type stepFault struct {
 }
 
 // protocolStep is a step at which a planned fault can begin. move is set for moves, and
-// group and node for changes of nodes.
+// group and node for changes of nodes. The group of an early Prepare is the transaction's home.
 type protocolStep struct {
 	name  string
 	move  uint64
@@ -78,6 +86,9 @@ func (s *Sim) planStepFault(faults []stepFault, steps []string, targets []faultT
 // planned fault if the step matches.
 func (s *Sim) noteStepApplied(n *simulatedNode, at protocolStep) {
 	s.followReplayFault(at)
+	if at.name == "open move" || at.name == "commit move" { // a freeze or an activation follows
+		s.startBriefMultilocks(1, 10*time.Millisecond)
+	}
 	a := s.faults.planned
 	if a == nil || s.healedAt > 0 {
 		return
@@ -97,6 +108,8 @@ func (s *Sim) nodeToHit(a *stepFault, n *simulatedNode, at protocolStep) *simula
 	switch {
 	case at.node != 0:
 		s.eventCounts["faults at steps of replicas"]++
+	case at.name == earlyPrepareStep && s.randomChance(0.6): // only that leader knows of the round
+		return cmp.Or(s.leaderOf(at.group), n)
 	case at.move == 0:
 		return n
 	}
@@ -151,6 +164,9 @@ func (s *Sim) proposeDuplicate(group consensus.GroupID, data []byte, probability
 					s.eventCounts["late duplicates of steps of moves"]++
 				case cmd.GetPrepare() != nil:
 					s.noteLatePrepare(cmd.GetPrepare())
+					if isEarlyRound(cmd.GetPrepare().Transaction) {
+						s.eventCounts["early rounds: late duplicates of Prepares"]++
+					}
 				}
 				g.Propose(consensus.Proposal{Data: data, Done: func(any, error) {}})
 				return

@@ -2,8 +2,11 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
+
+	"lockd/internal/testing/history"
 )
 
 // A fault between two steps must not leave a transaction unfinished: the node that has
@@ -42,6 +45,37 @@ func TestEveryStepOfATransaction(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Each outcome of an early round must occur, also in the few runs of a quick test (R44, R45).
+func TestEarlyRounds(t *testing.T) {
+	mustExercise := []string{
+		"early rounds: committed", "early rounds: continued", "early rounds: aborted", "early rounds: with a key",
+		"early rounds: withdrawn", "early rounds: during a move", "early rounds: during a backup",
+		"early rounds: omitted Finishes", "releases that replace a Finish", "holds of commits checked",
+	}
+	total := make(history.Counts)
+	isMissing := func(counter string) bool { return total[counter] == 0 }
+	seeds := seedCount(40)
+	for i := uint64(0); i < seeds || slices.ContainsFunc(mustExercise, isMissing); i++ {
+		if i > seeds+20 {
+			t.Fatalf("the runs did not exercise all of %q: %v", mustExercise, total)
+		}
+		r, err := simulate(t, Config{
+			Seed: 4400 + i, FaultDuration: 15 * time.Second, GroupCount: 3, changesGroups: true,
+			startFaults: func(s *Sim) {
+				for at := 3 * time.Second; at < s.cfg.FaultDuration; at += time.Second {
+					s.scheduleFault(at, s.holdCommits)
+				}
+				s.scheduleFault(8*time.Second, s.injectFaults)
+			},
+		})
+		if err != nil {
+			report(t, r, err)
+			return
+		}
+		total.Add(r.EventCounts)
 	}
 }
 
