@@ -357,3 +357,70 @@ func TestMultilocksOutliveTheirCoordinator(t *testing.T) {
 	mustBeFree(t, alive[0].URL, "busy", namespaces)
 	nothingInFlight(t, alive[0].URL)
 }
+
+// The home's leader dies after the response to a multi-lock with a new lease, and before it has sent the delayed Finish
+// (R45). The holder must keep all of its locks.
+func TestMultilockOutlivesItsUnsentFinish(t *testing.T) {
+	parallelUnlessTimed(t)
+	c := proc.StartCluster(t, proc.Options{NodeArgs: []string{"--groups", "3"}})
+	namespaces := oneInEachGroup(t, c.Nodes[0].URL)
+	home, survivor := c.Nodes[0], c.Nodes[1]
+	const tries = 20 // on a busy machine, the Finish can precede the kill
+	for try := range tries {
+		for i, leader := range []*proc.Node{home, survivor, survivor} {
+			path := fmt.Sprintf("/v1/cluster/groups/%d/leader", i+1)
+			retry(t, func() proc.Response { return proc.PostJSON(survivor.URL, path, m{"node": leader.Name}) })
+		}
+		lock := fmt.Sprint("try-", try)
+		body := m{"locks": wanted(namespaces, lock), "ttl": "10m"}
+		granted := proc.PostJSON(home.URL, "/v1/multilock/acquire", body).RequireStatus(t, 200)
+		home.Kill()
+		// A stale read does not resolve an intent, and the survivor is the first to apply a Finish.
+		hasMissed := slices.ContainsFunc(namespaces[1:], func(namespace string) bool {
+			a := proc.GetJSON(survivor.URL, lockPath(namespace, lock)+"?consistency=stale").RequireStatus(t, 200)
+			return a.Body["reserved"] != true
+		})
+		mustKeepAndRelease(t, survivor.URL, lock, namespaces, granted)
+		if !hasMissed {
+			t.Logf("try %d has killed the leader before its Finish", try+1)
+			return
+		}
+		home.Start()
+		home.AwaitReady(proc.Patience)
+	}
+	t.Fatalf("in all %d tries, a Finish has preceded the kill: the test exercised nothing", tries)
+}
+
+// mustKeepAndRelease checks that the locks of a multi-lock are refused to a rival, have their tokens, and can be
+// released. The rival comes first, because a read would resolve the intents.
+func mustKeepAndRelease(t *testing.T, url, lock string, namespaces []string, granted proc.Response) {
+	t.Helper()
+	tokens := tokensOf(granted, "grants")
+	if len(tokens) != len(namespaces) {
+		t.Fatalf("granted %v of %v", tokens, namespaces)
+	}
+	for _, namespace := range slices.Backward(namespaces) { // the home is last: it has no leader at first
+		var rival proc.Response
+		proc.Eventually(t, proc.Patience, "the rival gets a response that is not 5xx", func() bool {
+			rival = proc.PostJSON(url, acquirePath(namespace, lock), m{})
+			return rival.Err == nil && rival.StatusCode < 500
+		})
+		if rival.ProblemCode != "lock_held" {
+			t.Fatalf("a rival for %s/%s got %d %v", namespace, lock, rival.StatusCode, rival.Body)
+		}
+	}
+	mustHold(t, url, lock, granted.StringField("lease_id"), tokens)
+	locks := wanted(namespaces, lock)
+	for i, namespace := range namespaces {
+		locks[i]["token"] = tokens[namespace]
+	}
+	body := m{"lease": granted.StringField("lease"), "locks": locks}
+	released := retry(t, func() proc.Response {
+		return proc.SendRequest(t.Context(), "POST", url, "/v1/multilock/release", body, "release-"+lock)
+	})
+	if got := tokensOf(released, "released"); !maps.Equal(got, tokens) {
+		t.Errorf("released %v, it held %v", got, tokens)
+	}
+	mustBeFree(t, url, lock, namespaces)
+	nothingInFlight(t, url)
+}
