@@ -140,6 +140,7 @@ func (s *regionsStory) useLocks(record func(string, time.Duration)) response {
 		measure("keepalive", s.client.renewLease(s.t.Context(), n, held.Lease))
 		all := s.multiLock("multi-" + n.name)["locks"]
 		measure("multi-lock", s.post(n, "/v1/multilock/acquire", requestBody{"lease": held.Lease, "locks": all}))
+		measure("multi-lock with a new lease", s.post(n, "/v1/multilock/acquire", s.multiLock("new-"+n.name)))
 	}
 	return held
 }
