@@ -13,6 +13,9 @@ import (
 
 var briefLocks = []string{"brief-1", "brief-2", "brief-3", "brief-4"}
 
+// duplicatedSuffix ends the owner of an acquire that is sent twice. users.IdentifyingOwner recognizes it.
+const duplicatedSuffix = "-twice"
+
 // firstExtraUserID is above the ids that the usual clients and their threads have in the history.
 const firstExtraUserID = 100_000
 
@@ -41,6 +44,9 @@ func (c *simulatedClient) useBriefMultilock() {
 		})
 	}
 	l := users.Lease{Home: locks[0].Namespace, TTL: u.Between(time.Second, users.MaxTTL)}
+	if options.HasTwin {
+		c.sendDuplicate(l, locks, options)
+	}
 	held := u.Acquire(&l, locks, options)
 	if held == nil {
 		return
@@ -74,8 +80,18 @@ func (c *simulatedClient) drawBriefOptions() users.AcquireOptions {
 		o.LeavesAfter = u.Between(time.Millisecond, 15*time.Millisecond)
 	case x < 0.35 && o.IdempotencyKey != "":
 		o.WithdrawsAfter = u.Between(time.Millisecond, 15*time.Millisecond)
+	case x < 0.6 && o.IdempotencyKey != "":
+		o.Owner, o.HasTwin = o.Owner+duplicatedSuffix, true
 	}
 	return o
+}
+
+// sendDuplicate sends a keyed acquire once more at about the same time, as a proxy may. Nobody uses the response.
+func (c *simulatedClient) sendDuplicate(l users.Lease, locks []history.Operation, o users.AcquireOptions) {
+	c.sim.startExtraUser(c.sim.randomDuration(0, 10*time.Millisecond), func(proxy *simulatedClient) {
+		proxy.user.ID = c.user.ID // keys are unique for one client
+		proxy.user.Acquire(&l, locks, o)
+	})
 }
 
 // startExtraUser runs the script of one more user after a while.

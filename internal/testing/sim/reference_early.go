@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -79,18 +80,16 @@ func (w *referenceModel) countEarlyAcquire(r *groupRecord, cmd *leasepb.Command,
 			round.unfinished[v.Namespace] = true
 		}
 	}
-	lifetime := w.leaseLifetime(lease.IDFromBytes(a.Lease))
-	lifetime.earlyRoundCount++
 	for name, applies := range map[string]bool{
-		"committed":             isCommitted,
-		"continued":             isContinued,
-		"aborted":               !isCommitted && !isContinued,
-		"with a key":            cmd.Key != nil,
-		"of a repeated request": w.sim.trackedAcquire(a.OneShot.Owner).mayHaveEarlierAttempt,
-		"of a copied command":   lifetime.earlyRoundCount > 1,
-		"withdrawn":             o.Result.Code == leasepb.Code_WITHDRAWN,
-		"during a move":         round.metMove,
-		"during a backup":       w.sim.now < r.heldUntil,
+		"committed":               isCommitted,
+		"continued":               isContinued,
+		"aborted":                 !isCommitted && !isContinued,
+		"with a key":              cmd.Key != nil,
+		"of a repeated request":   w.sim.trackedAcquire(a.OneShot.Owner).mayHaveEarlierAttempt,
+		"of a duplicated request": strings.HasSuffix(a.OneShot.Owner, duplicatedSuffix),
+		"withdrawn":               o.Result.Code == leasepb.Code_WITHDRAWN,
+		"during a move":           round.metMove,
+		"during a backup":         w.sim.now < r.heldUntil,
 	} {
 		if applies {
 			w.sim.eventCounts["early rounds: "+name]++

@@ -12,8 +12,6 @@ import (
 )
 
 type leaseLifetime struct {
-	earlyRoundCount int // each copy of the acquire that creates the lease can have one
-
 	ttl time.Duration
 	// runsSince is when the TTL last started for certain: at the grant, or when a node
 	// received the last acknowledged keepalive.

@@ -72,7 +72,7 @@ var exercised = []string{
 	"early rounds: of a repeated request", "early rounds: withdrawn", "early rounds: during a move",
 	"early rounds: during a backup", "early rounds: late duplicates of Prepares", "early rounds: omitted Finishes",
 	"releases that replace a Finish", "moved: intents of early rounds", "holds of commits checked",
-	"step fault at " + earlyPrepareStep, "step fault at " + earlyCommitStep,
+	"early rounds: of a duplicated request", "step fault at " + earlyPrepareStep, "step fault at " + earlyCommitStep,
 }
 
 // TestSeeds simulates many seeds. No run may break a promise, and all runs together must
