@@ -21,7 +21,7 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// These benchmarks give the figures of the clients in docs/performance.md. Run them with -benchtime 1x.
+// These benchmarks measure the memory, files and time of each client. Run them with -benchtime 1x.
 
 func forEachLibrary(b *testing.B, measure func(b *testing.B, start func(addrs []string) *adapter.Process)) {
 	for _, library := range adapter.Libraries {
