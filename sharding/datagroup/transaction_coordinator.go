@@ -519,7 +519,8 @@ func (c *coordinator) endAttempts(ids []lease.TransactionID) {
 func (c *coordinator) departEarly(cmd *leasepb.RemoteLeasesEmpty) {
 	for _, m := range cmd.GetLeases() {
 		d := lease.EmptyRemoteLease{Lease: lease.IDFromBytes(m.Lease), Namespace: m.Namespace, DecisionNumber: m.DecisionNumber}
-		if listed, _ := c.leader.shard.State.Listed(d); listed && !slices.Contains(c.postponedEmptyReports[d.Lease], d) {
+		_, isAsking := c.leader.shard.State.Listed(d)
+		if isAsking && !slices.Contains(c.postponedEmptyReports[d.Lease], d) {
 			c.postponedEmptyReports[d.Lease] = append(c.postponedEmptyReports[d.Lease], d)
 		}
 	}

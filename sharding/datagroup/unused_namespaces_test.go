@@ -60,3 +60,21 @@ func TestR11SharedReportsAreSplitAfterAMove(t *testing.T) {
 		}
 	}
 }
+
+// A refused command leaves its namespaces listed, as a pending transaction does. But no end of a transaction would
+// remove its reports from the leader's memory.
+func TestR11RefusedReportsAreNotPostponed(t *testing.T) {
+	h := newEarlyRig(t)
+	c := h.commitEarly(h.multiLock(1, 0))
+	foreign := h.remoteLeaseID(2)
+	refused := h.do(unlistCommand([]*leasepb.EmptyRemoteLease{
+		{Lease: c.result.Lease, Namespace: h.namespaceNamed("a"), DecisionNumber: c.id.Number},
+		{Lease: foreign[:], Namespace: "jobs", DecisionNumber: 1},
+	}))
+	if refused.code() != leasepb.Code_SPANS_GROUPS {
+		t.Fatalf("got %+v, want a refusal", refused)
+	}
+	if left := h.s.leader.coordinator.postponedEmptyReports; len(left) > 0 {
+		t.Errorf("the leader keeps %v", left)
+	}
+}
