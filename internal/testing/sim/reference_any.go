@@ -24,11 +24,15 @@ func alternativesOf(a *leasepb.Acquire) (names []lockName) {
 // checkAlternatives checks the locks that have events in an entry, against the state of its group afterwards.
 func (w *referenceModel) checkAlternatives(state *lease.State, events []lease.Event) {
 	isGrant := func(e lease.Event) bool { return e.Type == leasepb.EventType_EVENT_ACQUIRED }
+	mayOpenLock := func(e lease.Event) bool {
+		return isGrant(e) || e.Type == leasepb.EventType_EVENT_RELEASED && w.appliedCommand.GetBatch() != nil
+	}
 	for i, e := range events {
 		name, a := lockName{e.Namespace, e.Lock}, w.sim.trackedAcquire(e.Owner)
 		if isGrant(e) && a.alternatives != nil {
 			// A later grant of the same entry can empty the queue of a lock that this one had to pass over.
-			w.checkGrantedAlternative(state, a, &e, !slices.ContainsFunc(events[i+1:], isGrant))
+			// A later operation of the same batch can release it.
+			w.checkGrantedAlternative(state, a, &e, !slices.ContainsFunc(events[i+1:], mayOpenLock))
 		}
 		queue := w.lockHistory(name).queue
 		isHeadAlternative := len(queue) > 0 && queue[0].acquire.alternatives != nil
