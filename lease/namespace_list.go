@@ -81,11 +81,11 @@ func (list namespaceList) with(f remoteNamespace) namespaceList {
 	return namespaceList{changed}
 }
 
-// withNumber returns the list with the namespaces under a number. Those with that number or a later one are
+// withNumber returns the list with the namespaces under a number. Those with that number or a greater one are
 // unchanged.
 func (list namespaceList) withNumber(number uint64, namespaces ...string) namespaceList {
 	for _, namespace := range namespaces {
-		if f, found := list.get(namespace); !found || numberPrecedes(f.decisionNumber, number) {
+		if f, found := list.get(namespace); !found || f.decisionNumber < number {
 			list = list.with(remoteNamespace{namespace: namespace, decisionNumber: number})
 		}
 	}
@@ -132,7 +132,9 @@ func (l *lease) listsNamespace(namespace string) bool { return l.remoteNamespace
 
 // listNamespace adds a namespace to the list of a mutable lease, or raises its number there.
 func (s *State) listNamespace(l *lease, namespace string, number uint64) {
-	l.remoteNamespaces = l.remoteNamespaces.withNumber(number, namespace)
+	if f, found := l.remoteNamespaces.get(namespace); !found || s.numberPrecedes(f.decisionNumber, number) {
+		l.remoteNamespaces = l.remoteNamespaces.with(remoteNamespace{namespace: namespace, decisionNumber: number})
+	}
 	s.indexListedNamespace(l, namespace, indexed)
 	s.countListedNamespaces(1)
 }

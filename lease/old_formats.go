@@ -166,7 +166,8 @@ const (
 const (
 	// oldNoPlaces: a wait that runs out leaves no place, and the place in a command is ignored.
 	oldNoPlaces oldRule = 7
-	// oldNoEarlyRounds: the record of a transaction always precedes its Prepares.
+	// oldNoEarlyRounds: the record of a transaction always precedes its Prepares, and no number of a transaction
+	// has a special meaning.
 	oldNoEarlyRounds oldRule = 7
 )
 

@@ -20,7 +20,12 @@ func isEarlyNumber(number uint64) bool { return number&earlyBit != 0 }
 
 // numberPrecedes orders two different numbers of the rounds, commits or registrations of one lease. An early round
 // creates its lease, so its number comes first.
-func numberPrecedes(a, b uint64) bool { return isEarlyNumber(a) || !isEarlyNumber(b) && a < b }
+func (s *State) numberPrecedes(a, b uint64) bool {
+	if s.followsOldRule(oldNoEarlyRounds) {
+		return a < b
+	}
+	return isEarlyNumber(a) || !isEarlyNumber(b) && a < b
+}
 
 // EarlyTransactionID returns the id of the early round of an acquire that has one.
 func EarlyTransactionID(a *leasepb.Acquire) TransactionID {
@@ -141,7 +146,7 @@ func (s *State) newDecisionNumber(t *transaction) uint64 {
 // finishByRelease turns the intents of an early round into holders if a release names their tokens (R45). Such a round
 // has created its lease, so only a client that was told of the commit has the secret that a release needs.
 func (s *State) finishByRelease(l *lease, locks []*leasepb.ReleaseRef) {
-	if !l.isRemote || l.uses.intents == 0 {
+	if !l.isRemote || l.uses.intents == 0 || s.followsOldRule(oldNoEarlyRounds) {
 		return
 	}
 	for _, r := range locks {

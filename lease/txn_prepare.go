@@ -256,7 +256,7 @@ func (s *State) cancelSupersededRequests(a *acquireContext) *leasepb.Result {
 		switch {
 		case old.transactionID == TransactionID{}, old.transactionID == a.transactionID:
 			continue
-		case numberPrecedes(a.transactionID.Number, old.transactionID.Number):
+		case s.numberPrecedes(a.transactionID.Number, old.transactionID.Number):
 			return refuseWith(leasepb.Code_DROPPED, "the transaction was decided before")
 		}
 		a.lease = s.mutableLease(a.lease)

@@ -316,6 +316,9 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 			NamesOwner: d.transaction.NamesOwner,
 		},
 	}}}
+	if d.early != nil { // the participant may not have raised its format yet
+		cmd.Format = d.early.command.Format
+	}
 	l.shard.requests.AddQuotas(cmd)
 	began, timeout := l.now, participantTimeout
 	if queueWait > 0 {

@@ -75,6 +75,9 @@ func (h *homeRig) beginEarly(cmd *leasepb.Command) *earlyCall {
 		h.t.Fatalf("%d entries and the response %+v precede the votes", len(h.log), c.reply)
 	}
 	sent := h.expect("try a", "try z")
+	if format := sent[0].command.Format; format != lease.Format {
+		h.t.Errorf("the Prepare has format %d, whose rules know no early rounds", format)
+	}
 	c.a, c.z, c.id = sent[0], sent[1], lease.TransactionIDOf(sent[0].command.GetPrepare().Transaction)
 	return c
 }
