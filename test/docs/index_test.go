@@ -10,14 +10,7 @@ import (
 func TestIndexListsEveryPage(t *testing.T) {
 	documents := readDocuments(t)
 	for name := range documents {
-		page, isInManual := strings.CutPrefix(name, "docs/")
-		if !isInManual || page == "README.md" {
-			continue
-		}
-		if !strings.Contains(documents["docs/README.md"], "]("+page+")") {
-			t.Errorf("docs/README.md does not list %s", page)
-		}
-		if path.Dir(page) == "." && !strings.Contains(documents["README.md"], "]("+name+")") {
+		if name != "README.md" && !strings.Contains(documents["README.md"], "]("+name+")") {
 			t.Errorf("README.md does not list %s", name)
 		}
 	}
@@ -29,7 +22,7 @@ var aboutEarlierReleases = regexp.MustCompile(
 // A reader of the current release should not have to skip what concerns others.
 func TestOnlyTheUpgradePageHasEarlierReleases(t *testing.T) {
 	for name, text := range readDocuments(t) {
-		if path.Dir(name) != "docs" || name == "docs/stability.md" || name == "docs/README.md" {
+		if path.Dir(name) != "docs" || name == "docs/stability.md" {
 			continue
 		}
 		if found := aboutEarlierReleases.FindString(text); found != "" {
