@@ -56,6 +56,10 @@ type Request struct {
 // errors.As finds an *Error in the error. If no node has succeeded or refused, its Code is
 // api.Unavailable if the request has certainly not been carried out, and else
 // api.OutcomeUnknown: then only a request with the same IdempotencyKey is safe. See also ClusterID.
+//
+// To publish new metadata under a held Lock, send its acquire again, with the held mode, Lock.Lease as the lease, the
+// new metadata and a new IdempotencyKey. If the response's token differs from Lock.Token, the lock was taken away and
+// this request acquired it again. In that case, or if the outcome stays unknown, stop the work and call Unlock.
 func (c *Client) Do(ctx context.Context, r Request, answer any) error {
 	var failures []error // the last one of each node
 	var nodeErrs nodeFailures

@@ -132,7 +132,8 @@ export interface Lock {
   readonly resources: readonly string[];
   /**
    * Aborts when the work must stop: the lock is lost or released, or the client is closed. `aborted`, `reason` and
-   * `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked.
+   * `throwIfAborted()` read the clock, so they are correct even while the event loop is blocked. A signal that
+   * `AbortSignal.any` derives from this one does not read the clock.
    */
   readonly signal: AbortSignal;
 }

@@ -23,7 +23,6 @@ const connectTo = (address) => {
     process.exit();
   }
 };
-const migrate = (token) => console.log("migrated", token > 0);
 const schedule = (token, signal) => new Promise((resolve) => {
   signal.addEventListener("abort", () => {
     resolve();
@@ -32,19 +31,6 @@ const schedule = (token, signal) => new Promise((resolve) => {
   });
   process.kill(process.pid, "SIGTERM");
 });
-`
-
-// webVisitor requests a free account, a held one and one whose lock is lost from the page's web server.
-const webVisitor = `
-const settle = (name) => name === "lost" && fetch(
-  "http://" + process.env.LOCKD_ADDR + "/v1/namespaces/accounts/locks/lost/force-release",
-  { method: "POST", body: '{"reason":"test"}' });
-async function visit() {
-  for (const name of ["alice", "taken", "lost"]) {
-    console.log((await fetch("http://127.0.0.1:" + this.address().port + "/?account=" + name)).status);
-  }
-  process.exit();
-}
 `
 
 const checkInstallation = `find node_modules/lockd -name README.md | grep -q . &&
@@ -70,17 +56,17 @@ git -C repository init -q && git -C repository add .
 git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -q -m test`)
 	repository := "file://" + shell.Dir + "/repository"
 	shell.Rewrite = strings.NewReplacer("https://git.example.com/infra/lockd.git", repository).Replace
-	examples, webServer := pagePrelude, ""
-	for _, b := range manual.Blocks(t, "docs/javascript.md", "") {
-		if b.IsShell() {
-			shell.Script("rm -rf node_modules package-lock.json && echo {} > package.json")
-			shell.Run(b)
-			if out, _ := shell.Script(checkInstallation); out != "function\n" {
-				t.Errorf("after %s: got %q", b.Text(), out)
-			}
-		} else if b.IsUnder("Web servers") {
-			webServer = b.Text()
-		} else {
+	for _, b := range manual.Blocks(t, "docs/clients.md", "JavaScript") {
+		shell.Script("rm -rf node_modules package-lock.json && echo {} > package.json")
+		shell.Run(b)
+		if out, _ := shell.Script(checkInstallation); out != "function\n" {
+			t.Errorf("after %s: got %q", b.Text(), out)
+		}
+	}
+	const page = "docs/clients.md"
+	examples := pagePrelude
+	for _, b := range manual.Parse(page, manual.Read(t, page)) {
+		if b.Language == "js" {
 			examples += b.Text()
 		}
 	}
@@ -91,7 +77,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		write("page.mjs", examples)
 		const leader = "the leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		if want := "saved report 1\nmigrated true\ncleaned up\ncleaned up\n" + leader; !strings.HasPrefix(got, want) {
+		if want := "saved report 1\ncleaned up\ncleaned up\n" + leader; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
 		if !strings.HasSuffix(got, "following 10.0.0.8:9000\n") {
@@ -101,15 +87,6 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		got = run(t, shell.Dir, env, "node", "page.mjs")
 		if want := "\nheld by lockdtest.Take\n" + leader; !strings.Contains(got, want) || strings.Contains(got, "cleaned") {
 			t.Errorf("got %q, want %q and no cleanup", got, want)
-		}
-	})
-	t.Run("the web server responds", func(t *testing.T) {
-		node.Take("accounts/taken")
-		forTest := strings.NewReplacer("listen(3000)", `listen(0, "127.0.0.1", visit)`, "waitMs: 5000", "waitMs: 100",
-			"console.error(error)", "console.log(error.name)")
-		write("web.mjs", forTest.Replace(webServer)+webVisitor)
-		if got, want := run(t, shell.Dir, env, "node", "web.mjs"), "200\n409\nLockLostError\n503\n"; got != want {
-			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 	t.Run("require and import give the same classes", func(t *testing.T) {

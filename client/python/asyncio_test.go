@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"lockd/client"
-	"lockd/client/lockdtest"
 	"lockd/client/python"
 	"lockd/internal/testing/manual"
 )
@@ -105,18 +104,13 @@ except ImportError as e:
 	p.wantEnd()
 }
 
-// The page's commands download the modules, and each of its examples runs with them.
+// Each of the page's examples for asyncio runs.
 func TestAsyncioPage(t *testing.T) {
 	t.Parallel()
-	n := &testNode{Node: lockdtest.Start(t)}
-	shell := manual.NewShell(t, "/bin/false") // the page does not run lockd
-	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", n.Addr()).Replace
-	n.moduleDir = shell.Dir
-
+	n := startPageNode(t)
 	source := `
 async def create_report(): return "report"
 async def save(report, fence): say("saved", fence > 0)
-async def fetch_issues(): say("fetched")
 async def copy_rows(fence):
     say("copying")
     await asyncio.Event().wait()
@@ -124,20 +118,15 @@ async def schedule_jobs(fence):
     say("leading", fence > 0)
     await client.close()
 `
-	for _, b := range manual.Blocks(t, "docs/python-asyncio.md", "") {
-		if b.IsShell() {
-			shell.Run(b)
-		} else {
-			source += b.Text()
-		}
+	for _, b := range pageExamples(t, true) {
+		source += b.Text()
 	}
 	p := n.start(t, source+`
 client = lockd_asyncio.Client(ttl=3)
-asyncio.run(poll(client))
 asyncio.run(migrate(client))
 asyncio.run(run_scheduler(client))
 `)
-	p.want("saved True", "fetched", "copying")
+	p.want("saved True", "copying")
 	n.Expire("jobs/migration")
 	p.want("stopped, because another client may have the lock", "leading True")
 	p.wantEnd()

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,13 +14,30 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-// The page's commands download the module, and its examples run with it as one program.
-func TestPage(t *testing.T) {
+// pageExamples returns the Python examples of the page: those for asyncio, or those for the blocking client.
+func pageExamples(t *testing.T, forAsyncio bool) []*manual.Block {
+	const page = "docs/clients.md"
+	return slices.DeleteFunc(manual.Parse(page, manual.Read(t, page)), func(b *manual.Block) bool {
+		return b.Language != "python" || strings.Contains(b.Text(), "async def") != forAsyncio
+	})
+}
+
+// startPageNode starts a node whose programs use the modules that the page's command downloads.
+func startPageNode(t *testing.T) *testNode {
 	n := &testNode{Node: lockdtest.Start(t)}
 	shell := manual.NewShell(t, "/bin/false") // the page does not run lockd
 	shell.Rewrite = strings.NewReplacer("127.0.0.1:8080", n.Addr()).Replace
 	n.moduleDir = shell.Dir
+	shell.Run(manual.Blocks(t, "docs/clients.md", "Python")[0])
+	if reference, _ := shell.Script("python3 -m pydoc lockd"); !strings.Contains(reference, "class LockLost") {
+		t.Errorf("pydoc does not describe the module:\n%s", reference)
+	}
+	return n
+}
 
+// The page's examples for the blocking client run as one program.
+func TestPage(t *testing.T) {
+	n := startPageNode(t)
 	source := `
 create_report = lambda: "report"
 save = lambda report, fence: say("saved", fence > 0)
@@ -33,16 +51,14 @@ def start_due_jobs(fence):
     except lockd.ClientClosed:
         client.close()
 `
-	for _, b := range manual.Blocks(t, "docs/python.md", "") {
-		if b.IsUnder("Web servers and task queues") {
+	for _, b := range pageExamples(t, false) {
+		if b.IsUnder("Web servers") {
 			continue // TestPageWebApplication runs it
 		}
 		if strings.HasPrefix(b.Text(), "def follow") { // the leader calls it
 			source = b.Text() + source
-		} else if !b.IsShell() {
+		} else {
 			source += b.Text()
-		} else if reference := shell.Run(b); !strings.Contains(reference, "class LockLost") {
-			t.Errorf("pydoc does not describe the module:\n%s", reference)
 		}
 	}
 	p := n.start(t, source)
@@ -54,22 +70,11 @@ def start_due_jobs(fence):
 	p.wantEnd()
 }
 
-func TestReferenceMutex(t *testing.T) {
-	t.Parallel()
-	p := startNode(t).start(t, `
-client = lockd.Client()
-create_report = lambda: "report"
-save = lambda report, fence: say("saved", fence > 0)
-`+manual.Blocks(t, "docs/reference-clients.md", "A reusable mutex")[0].Text())
-	p.want("saved True")
-	p.wantEnd()
-}
-
 // The page's application has a response for a free lock, a held one and a lost one.
 func TestPageWebApplication(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	source := manual.Blocks(t, "docs/python.md", "Web servers and task queues")[0].Text() + `
+	source := manual.Blocks(t, "docs/clients.md", "Web servers")[0].Text() + `
 def settle(name, fence):
     if name == "lost":
         locks.close()

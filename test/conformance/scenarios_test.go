@@ -16,7 +16,7 @@ import (
 	"lockd/internal/testing/adapter"
 )
 
-// A scenario is one rule of docs/writing-a-client.md, as its users would notice it.
+// A scenario is one rule for a client, such as those of docs/any-language.md, as its users would notice it.
 type scenario struct {
 	name           string
 	run            func(*scene)

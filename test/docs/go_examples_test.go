@@ -16,13 +16,13 @@ func withoutIndent(text string) string {
 	return b.String()
 }
 
-// The code on the page about the Go client is a part of examples and tests that run.
+// The Go code on the page about the clients is a part of examples and tests that run.
 func TestGoClientPageShowsCodeThatRuns(t *testing.T) {
 	var tested strings.Builder
 	for _, name := range []string{"client/example_test.go", "client/lockdtest/node_test.go"} {
 		tested.WriteString(withoutIndent(manual.Read(t, name)))
 	}
-	const page = "docs/client.md"
+	const page = "docs/clients.md"
 	examples := 0
 	for _, b := range manual.Parse(page, manual.Read(t, page)) {
 		if b.Language != "go" {

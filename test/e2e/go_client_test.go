@@ -57,7 +57,7 @@ export GOPROXY=file://$cache/cache/download GOSUMDB=off GOMODCACHE=$PWD/modules 
 // Both ways to install the client give a program that takes a lock, and leave the user's Go version alone.
 func TestGoClientPageInstall(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/client.md", "Install")
+	blocks := manual.Blocks(t, "docs/clients.md", "Go")
 	for i, prepare := range []string{publishRepository, `ln -sfn "$checkout" lockd`} {
 		shell := newNodeShell(t)
 		serveInBackground(shell, "lockd serve", "")

@@ -37,7 +37,7 @@ func TestAPIPage(t *testing.T) {
 	runAgainstNewNode(t, manual.Blocks(t, "docs/api.md", ""))
 }
 
-func TestWritingAClientPage(t *testing.T) {
+func TestCancellingExample(t *testing.T) {
 	t.Parallel()
-	runAgainstNewNode(t, manual.Blocks(t, "docs/writing-a-client.md", ""))
+	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "Cancelling"))
 }

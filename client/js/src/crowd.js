@@ -1,7 +1,7 @@
 "use strict";
 
 // Each open request needs a connection, so a thousand callers could use up the files of their process and the
-// connections of a node. docs/reference-clients.md explains these bounds.
+// connections of a node. Waits for different locks share no bound, because that could deadlock.
 
 const { now } = require("./clock");
 const { Gates } = require("./gates");

@@ -28,7 +28,7 @@ class _Engine:
     """What one client has on the loops of a runtime. Only the loop for requests uses the gates and the counters.
 
     Each open request needs a connection, so a thousand callers could use up the files of their process and the
-    connections of a node. docs/reference-clients.md explains the bounds.
+    connections of a node. Waits for different locks share no bound, because that could deadlock.
     """
 
     def __init__(self, client: Client, runtime: _Runtime) -> None:
