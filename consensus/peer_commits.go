@@ -12,6 +12,10 @@ import (
 // lacks it has a disk that went back to an earlier state, and must end
 // (PeerRegistry.AcceptPeer).
 //
+// This detects a rollback only if some peer remembers a later commit. None does if the nodes that knew were rolled back
+// too, if the copy was made less than about 50 ms before the node and its peers were killed, or if a peer heard of the
+// commit only in the last seconds before it lost power. A group's only voter is not checked until a peer connects.
+//
 // PeerCommits may be used from any goroutine, and does no I/O: the caller stores the
 // result of TakeUnpersisted.
 type PeerCommits struct {

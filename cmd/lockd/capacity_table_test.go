@@ -19,9 +19,9 @@ func TestGeneratedCapacityTable(t *testing.T) {
 		placesPerWaiter = 3   // the overlapping requests of a long wait
 		recordsPerLock  = 2   // the lock and its lease
 	)
-	match := documentedLockBytes.FindStringSubmatch(manual.Read(t, "docs/reference-operations.md"))
+	match := documentedLockBytes.FindStringSubmatch(manual.Read(t, "docs/operations.md"))
 	if match == nil {
-		t.Fatal("the reference does not give the size of a lock")
+		t.Fatal("the manual does not give the size of a lock")
 	}
 	recordBytes, err := strconv.ParseInt(match[1], 10, 64)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-// test/packaging follows docs/operations.md itself, with the Debian package.
+// test/packaging follows the rest of docs/operations.md, with the Debian package.
 func TestBenchOnALocalCluster(t *testing.T) {
 	t.Parallel()
-	b := manual.Blocks(t, "docs/reference-operations.md", "Workloads of lockd bench")
+	b := manual.Blocks(t, "docs/operations.md", "Measure")
 	start, bench := b[0], b[1]
 	ports := []int{8081, 8082, 8083}
 	nodes := newLocalNodes(t, ports,

@@ -16,7 +16,7 @@ import (
 )
 
 // proxyConfig is what an administrator adds to Debian's configuration of nginx or haproxy. It has the addresses of
-// docs/proxies.md.
+// the files in deploy/proxies.
 type proxyConfig struct {
 	name    string
 	program string
@@ -29,16 +29,10 @@ type proxyConfig struct {
 // isTCP reports whether the proxy forwards bytes, and so cannot change headers.
 func (c proxyConfig) isTCP() bool { return strings.Contains(c.text, "mode tcp") }
 
-// documentedConfig returns the first block under a heading of docs/proxies.md.
-func documentedConfig(t *testing.T, heading string) string {
+// documentedConfig returns a file of deploy/proxies.
+func documentedConfig(t *testing.T, name string) string {
 	t.Helper()
-	for _, block := range manual.Parse("docs/proxies.md", manual.Read(t, "docs/proxies.md")) {
-		if block.IsUnder(heading) {
-			return block.Text() + "\n"
-		}
-	}
-	t.Fatalf("docs/proxies.md has no block under %q", heading)
-	return ""
+	return manual.Read(t, "deploy/proxies/"+name)
 }
 
 // replacePattern makes an edit that the manual asks its readers to make.
@@ -51,9 +45,12 @@ func replacePattern(t *testing.T, text, pattern, replacement string) string {
 	return found.ReplaceAllLiteralString(text, replacement)
 }
 
-func nginxUnderSubPath(t *testing.T) string {
-	location := documentedConfig(t, "nginx under a sub-path")
-	return replacePattern(t, documentedConfig(t, "nginx"), `location / \{[^}]*\}`, location)
+// tlsNginxUnderSubPath combines two files, as the comment in nginx-sub-path.conf describes.
+func tlsNginxUnderSubPath(t *testing.T) string {
+	location := regexp.MustCompile(`(?s)location /lockd/ \{.*\n    \}`).
+		FindString(documentedConfig(t, "nginx-sub-path.conf"))
+	location = replacePattern(t, location, `proxy_pass http://`, "proxy_pass https://")
+	return replacePattern(t, documentedConfig(t, "nginx-tls.conf"), `location / \{[^}]*\}`, location)
 }
 
 // decodingNginx is the usual way to serve a sub-path. It decodes paths, speaks HTTP/1.0 and replaces Host.
@@ -64,10 +61,10 @@ var decodingNginx = proxyConfig{
 
 func plainProxyConfigs(t *testing.T) []proxyConfig {
 	return []proxyConfig{
-		{"nginx", "nginx", documentedConfig(t, "nginx"), "", true},
-		{"nginx-sub-path", "nginx", nginxUnderSubPath(t), "/lockd", true},
-		{"haproxy", "haproxy", documentedConfig(t, "haproxy"), "", true},
-		{"haproxy-sub-path", "haproxy", documentedConfig(t, "haproxy under a sub-path"), "/lockd", true},
+		{"nginx", "nginx", documentedConfig(t, "nginx.conf"), "", true},
+		{"nginx-sub-path", "nginx", documentedConfig(t, "nginx-sub-path.conf"), "/lockd", true},
+		{"haproxy", "haproxy", documentedConfig(t, "haproxy.cfg"), "", true},
+		{"haproxy-sub-path", "haproxy", documentedConfig(t, "haproxy-sub-path.cfg"), "/lockd", true},
 		{"bare-nginx", "nginx", "server { listen 80; location / { proxy_pass http://10.0.0.1:8080; } }", "", false},
 		{"bare-haproxy", "haproxy", "listen lockd\n bind :80\n server n1 10.0.0.1:8080\n", "", false},
 		decodingNginx,
@@ -75,16 +72,10 @@ func plainProxyConfigs(t *testing.T) []proxyConfig {
 }
 
 func tlsProxyConfigs(t *testing.T) []proxyConfig {
-	secure := func(nginx string) string {
-		nginx = replacePattern(t, nginx, `listen 80;`, documentedConfig(t, "nginx with a secured cluster"))
-		return replacePattern(t, nginx, `proxy_pass http://`, "proxy_pass https://")
-	}
-	haproxy := replacePattern(t, documentedConfig(t, "haproxy"), `bind :80`, "")
-	haproxy = replacePattern(t, haproxy, `default-server check`, documentedConfig(t, "haproxy with a secured cluster"))
 	return []proxyConfig{
-		{"nginx", "nginx", secure(documentedConfig(t, "nginx")), "", true},
-		{"nginx-sub-path", "nginx", secure(nginxUnderSubPath(t)), "/lockd", true},
-		{"haproxy", "haproxy", haproxy, "", true},
+		{"nginx", "nginx", documentedConfig(t, "nginx-tls.conf"), "", true},
+		{"nginx-sub-path", "nginx", tlsNginxUnderSubPath(t), "/lockd", true},
+		{"haproxy", "haproxy", documentedConfig(t, "haproxy-tls.cfg"), "", true},
 	}
 }
 

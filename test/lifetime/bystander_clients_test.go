@@ -64,7 +64,7 @@ func (w *world) patientLeaseUser(r route, ttl time.Duration) patientUser {
 	return patientUser{user{leaseKind, r.name, take}, ttl}
 }
 
-// renewOnTime follows docs/writing-a-client.md. Nothing else may send requests for the lease meanwhile.
+// renewOnTime follows docs/any-language.md. Nothing else may send requests for the lease meanwhile.
 func (w *world) renewOnTime(ctx context.Context, l *lease, r route, ttl time.Duration) {
 	const retryPause = 200 * time.Millisecond
 	for next, failures := now(), 0; sleep(ctx, next-now()); {

@@ -57,7 +57,7 @@ func (w *world) startNginx() (route, *os.Process) {
 	return route{"nginx", []string{addr}}, process
 }
 
-// haproxyDefaults has the timeouts of docs/proxies.md. With shorter ones, Consul's client would get a 504 for its
+// haproxyDefaults has the timeouts of deploy/proxies. With shorter ones, Consul's client would get a 504 for its
 // blocking query, and give up its lock.
 const haproxyDefaults = `global
 	nbthread 1
