@@ -19,7 +19,8 @@ groups:
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
 
       # Exists for a lock that nobody has acquired or held for 25 hours, and that was named before them. A node that
-      # restarts can lose a grant before it is scraped, so a holder also counts as a run.
+      # restarts can lose a grant before it is scraped, so a holder also counts as a run. For a job with another
+      # period, copy this rule and its alert, and replace every 25h in them.
       - record: lock:lockd_lock_grants_total:none25h
         expr: |
           lock:lockd_lock_grants_total:named and last_over_time(lock:lockd_lock_grants_total:named[1d] offset 25h)

@@ -70,7 +70,8 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 	waits := newHistogramVec(reg, "lockd_acquire_wait_duration_seconds",
 		"Time that acquires spent queued before they were granted.", waitBuckets, "namespace")
 	releases := newCounterVec(reg, "lockd_releases_total",
-		"Locks released, expired or taken away while this node led their group.", "reason", "namespace")
+		"Locks given up while this node led their group, by reason: released, expired or forced (taken away).",
+		"reason", "namespace")
 	holds := newHistogramVec(reg, "lockd_hold_duration_seconds",
 		"Time from the grant of a lock to its release or expiry.", holdBuckets, "namespace")
 	metricsOf := func(namespace string) *namespaceMetrics {
@@ -88,7 +89,8 @@ func (m *Metrics) addLockMetrics(namespaces []string) {
 		m.namedNamespaces[namespace] = metricsOf(namespace)
 	}
 	keepalives := newCounterVec(reg, "lockd_keepalives_total",
-		"Lease renewals served by this node, by outcome. Each lease of a batch counts.", "outcome")
+		"Lease renewals served by this node, by outcome: renewed, not_found, unavailable (not done) or unknown. "+
+			"Each lease of a batch counts.", "outcome")
 	for outcome, name := range keepaliveOutcomeNames {
 		m.keepaliveCounters[outcome] = keepalives.WithLabelValues(name)
 	}

@@ -6,44 +6,40 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"text/template"
 
 	"github.com/prometheus/client_golang/prometheus"
-
-	"lockd/internal/testing/manual"
 )
 
-func TestGeneratedMetricsTables(t *testing.T) {
+// The help texts are the reference of the metrics, so they must explain the values that queries select.
+func TestEveryMetricIsExplainedByItsHelp(t *testing.T) {
 	families, err := everything(t).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
-	current := [][]string{{"name", "type", "labels", "meaning"}}
-	deprecated := [][]string{{"name", "type", "labels", "successor"}}
+	enumerations := []string{"kind", "outcome", "phase", "reason", "result", "table", "use"}
 	for _, f := range families {
-		var labels []string
+		if !strings.HasSuffix(f.GetHelp(), ".") {
+			t.Errorf("the help of %s is no sentence: %q", f.GetName(), f.GetHelp())
+		}
+		if strings.HasPrefix(f.GetHelp(), "Deprecated: use lockd_") {
+			continue
+		}
+		words := helpWord.FindAllString(f.GetHelp(), -1)
 		for _, sample := range f.GetMetric() {
 			for _, label := range sample.GetLabel() {
-				labels = append(labels, "`"+label.GetName()+"`")
+				if slices.Contains(enumerations, label.GetName()) && !slices.Contains(words, label.GetValue()) {
+					t.Errorf("the help of %s does not mention %s=%q", f.GetName(), label.GetName(), label.GetValue())
+				}
 			}
 		}
-		slices.Sort(labels)
-		row := []string{
-			"`" + f.GetName() + "`", strings.ToLower(f.GetType().String()), strings.Join(slices.Compact(labels), ", "),
-		}
-		if successor, ok := strings.CutPrefix(f.GetHelp(), "Deprecated: use "); ok {
-			deprecated = append(deprecated, append(row, "`"+strings.TrimSuffix(successor, ".")+"`"))
-		} else {
-			current = append(current, append(row, f.GetHelp()))
-		}
 	}
-	manual.Generated(t, "docs/monitoring.md", "metrics", manual.Table(current...))
-	manual.Generated(t, "docs/monitoring.md", "deprecated metrics", manual.Table(deprecated...))
 }
+
+var helpWord = regexp.MustCompile(`\w+`)
 
 var quotedMetricName = regexp.MustCompile(`"(lockd_\w+)"`)
 
-// The manual's tables come from a scrape of everything(), and a scrape omits a vector without a sample, and whatever
+// The help texts are checked in a scrape of everything(), and a scrape omits a vector without a sample, and whatever
 // nobody has added. The registry describes the former, and only the source names the latter.
 func TestEveryMetricHasASample(t *testing.T) {
 	reg := everything(t)
@@ -81,7 +77,7 @@ func TestEveryMetricHasASample(t *testing.T) {
 
 	for name := range defined {
 		if !slices.Contains(sampled, name) {
-			t.Errorf("%s has no sample in everything(), so the manual would omit it", name)
+			t.Errorf("%s has no sample in everything(), so no test checks its help", name)
 		}
 	}
 	for _, name := range sampled {
@@ -89,22 +85,4 @@ func TestEveryMetricHasASample(t *testing.T) {
 			t.Errorf("this test cannot find the definition of %s: write the name as one string", name)
 		}
 	}
-}
-
-func TestGeneratedAlertsTable(t *testing.T) {
-	placeholders := map[string]string{"group": "*N*", "instance": "*X*", "peer": "*Y*", "namespace": "", "cluster": ""}
-	rows := [][]string{{"alert", "severity", "fires after", "summary"}}
-	for _, r := range readAlertRules(t) {
-		summary := template.New(r.Alert).Option("missingkey=error")
-		if _, err := summary.Parse("{{ $labels := . }}" + r.Annotations["summary"]); err != nil {
-			t.Fatal(err)
-		}
-		var text strings.Builder
-		if err := summary.Execute(&text, placeholders); err != nil {
-			t.Fatal(err)
-		}
-		link := "[" + r.Alert + "](runbook.md#" + strings.ToLower(r.Alert) + ")"
-		rows = append(rows, []string{link, r.Labels["severity"], r.For, text.String()})
-	}
-	manual.Generated(t, "docs/monitoring.md", "alerts", manual.Table(rows...))
 }

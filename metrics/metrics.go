@@ -65,7 +65,9 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 	m := &Metrics{
 		registerer: reg,
 		requestCounters: newCounterVec(reg, "lockd_http_requests_total",
-			"REST requests served, by route, method and status code.", "route", "method", "code"),
+			"REST requests served, by route, method and status code. Consul requests have routes such as "+
+				"/v1/kv/{key}. A batch is one request with status 200, even if its operations fail.",
+			"route", "method", "code"),
 		requestDurations: newHistogramVec(reg, "lockd_http_request_duration_seconds",
 			"Latency of REST requests, excluding requests that waited for a lock or a change.",
 			fastBuckets(), "route", "method"),
@@ -87,7 +89,8 @@ func New(reg prometheus.Registerer, namespaces ...string) *Metrics {
 			"Attempts of this node to fetch the keys of a JWT issuer, by result: ok or failed.", "issuer", "result"),
 	}
 	phases := newHistogramVec(reg, "lockd_transaction_phase_duration_seconds",
-		"Duration of each phase of the transactions that this node coordinates, per participant.",
+		"Duration of each phase of the transactions that this node coordinates, per participant: "+
+			"prepare, decide or finish.",
 		fastBuckets(), "phase")
 	deprecatedPhases := newDeprecatedPhaseDurations(reg)
 	for _, name := range transactionPhases {

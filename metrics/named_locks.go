@@ -35,14 +35,18 @@ func (m *Metrics) AddNamedLocks(source func() []LockSample) {
 
 func (s *LockSample) collect(out chan<- prometheus.Metric) {
 	w := sampleWriter{out, prometheus.Labels{"namespace": s.Namespace, "lock": s.Lock}}
-	w.counter("lockd_lock_grants_total", "Grants of a named lock. Each counts on one node.", s.Grants)
+	w.counter("lockd_lock_grants_total",
+		"Grants of a lock named in --metrics-locks. Each counts on one node, which loses it if it dies before a scrape.",
+		s.Grants)
 	w.counter("lockd_lock_expiries_total",
 		"Holders of a named lock whose lease expired. Each counts on one node.", s.Expiries)
 	state := s.State
 	if state == nil {
 		return
 	}
-	w.gauge("lockd_lock_holders", "Holders of a named lock. Leader only.", float64(state.Holders))
+	w.gauge("lockd_lock_holders",
+		"Holders of a named lock; 0 while it is free, also during a minimum hold or lock-delay. Leader only.",
+		float64(state.Holders))
 	w.gauge("lockd_lock_waiters", "Requests queued for a named lock. Leader only.", float64(state.Waiters))
 	w.gauge("lockd_lock_permits_used",
 		"Permits of a named semaphore that are held or in a lock-delay. Leader only.", float64(state.PermitsUsed))

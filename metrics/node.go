@@ -83,7 +83,9 @@ func (m *Metrics) AddDiskStall(stallTime func() time.Duration) {
 // AddCertificate adds the time at which a certificate expires, which is read at scrape time.
 // use says for which connections the certificate is. Call it once for each use.
 func (m *Metrics) AddCertificate(use string, expiresAt func() time.Time) {
-	m.addGauge("lockd_tls_certificate_expires_seconds", "Unix time at which the certificate in use expires.", prometheus.Labels{"use": use}, func() float64 { return unixSeconds(expiresAt()) })
+	m.addGauge("lockd_tls_certificate_expires_seconds",
+		"Unix time at which a certificate expires, by use: rest (for clients), peer (for other nodes) or ca.",
+		prometheus.Labels{"use": use}, func() float64 { return unixSeconds(expiresAt()) })
 }
 
 // AddAccessTokens adds the time from which the first caller has no valid token any more, which

@@ -3,15 +3,26 @@ package metrics
 // requestResults are the values of the label result that acquires and renewals have in common.
 var requestResults = []string{"rejected", "denied", "throttled", "full", "overloaded", "unavailable", "unknown"}
 
+// requestResultsHelp explains requestResults. It completes the help texts of both counters.
+const requestResultsHelp = "rejected (malformed, unknown lease or wrong mode), " +
+	"denied (unknown caller, missing rule or wrong cluster), throttled (the caller's own quota), " +
+	"full (a limit of a group or node), overloaded, unavailable (not done) or unknown (possibly done)."
+
 // resultCounters count requests as their clients see them, whichever layer of a node has refused them.
 type resultCounters map[string]func(float64) // by result; never changed
 
 func (m *Metrics) addResultMetrics() {
 	m.acquireResults = m.newResultCounters("lockd_acquire_results_total",
-		"Acquires by their result for the client, whichever layer has refused them. Each grant counts once.",
+		"Acquires by their result for the client, whichever layer has refused them: granted, held (by others), "+
+			"cancelled (given up, superseded or ended by an operator), "+requestResultsHelp+
+			" Each grant counts once. An acquire that a batch tries before it waits also counts as held. "+
+			"lockd_acquires_total omits what is malformed, forbidden or beyond the caller's rate, and counts a "+
+			"replayed grant again.",
 		"granted", "held", "cancelled")
 	m.renewalResults = m.newResultCounters("lockd_renewal_results_total",
-		"Lease renewals by their result for the client, whichever layer has refused them.", "renewed", "not_found")
+		"Lease renewals by their result for the client, whichever layer has refused them: renewed, "+
+			"not_found (the lease has ended), "+requestResultsHelp,
+		"renewed", "not_found")
 }
 
 func (m *Metrics) newResultCounters(name, help string, ownResults ...string) resultCounters {

@@ -107,7 +107,8 @@ func (s *GroupSample) collect(out chan<- prometheus.Metric) {
 	for outcome, count := range map[string]uint64{"committed": s.State.CommitCount, "aborted": s.State.AbortCount, "restarted": s.State.RestartCount} {
 		decided := sampleWriter{out, prometheus.Labels{"group": groupLabel(s.Group), "outcome": outcome}}
 		decided.counter("lockd_transactions_total",
-			"Transaction rounds decided while this node led their home group. A restart begins a new round.", count)
+			"Transaction rounds decided while this node led their home group, by outcome: committed, aborted or "+
+				"restarted. A restart begins a new round.", count)
 	}
 	if s.IsLeading {
 		s.State.writeGauges(w)
