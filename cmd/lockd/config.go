@@ -151,8 +151,8 @@ func defaultConfig() Config {
 	}
 }
 
-// bindFlags defines the flags of all fields, and that of the file. Their usage texts are also the
-// table in docs/configuration.md. The current values of c become the defaults.
+// bindFlags defines the flags of all fields, and that of the file. Their usage texts are the only
+// list of the settings. The current values of c become the defaults.
 func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.Name, "name", c.Name, "this node's `name`, unique in the cluster")
 	f.StringVar(&c.DataDir, "data-dir", c.DataDir, "`directory` of this node's data")

@@ -375,16 +375,3 @@ func TestOwnHosts(t *testing.T) {
 		})
 	}
 }
-
-func TestConfigTableHasEverySetting(t *testing.T) {
-	table := configTable()
-	for _, row := range []string{
-		"| `--data-dir` | `LOCKD_DATA_DIR` | `./lockd-data` | directory of this node's data |\n",
-		"| `--snapshot-after` | `LOCKD_SNAPSHOT_AFTER` | `64MiB` |",
-		"| `--allowed-hosts` | `LOCKD_ALLOWED_HOSTS` |  |",
-	} {
-		if !strings.Contains(table, row) {
-			t.Errorf("no %q in\n%s", row, table)
-		}
-	}
-}

@@ -13,19 +13,45 @@ import (
 // helpWidth is the number of columns of the help.
 const helpWidth = 100
 
-// commandGroups are the sections of lockd --help. Cobra lists all other commands as "Additional Commands".
+const rootHelp = `lockd is a distributed lock service with a REST API.
+
+A flag overrides its variable. A time has a unit, as in 30s, 1h30m or 90d. To turn a switch off,
+write --wait=false. LOCKD_SHUFFLE_ADDRS=1 tries the nodes in a random order. Without a token, a
+GitHub job logs in with its JWT for LOCKD_GITHUB_AUDIENCE. If all addresses are on loopback,
+commands default to admin.token and ca.pem in the local node's data directory (LOCKD_DATA_DIR).`
+
+// commandGroups are the sections of lockd --help, each with its everyday commands first. Cobra lists all other commands
+// as "Additional Commands".
 var commandGroups = []struct {
 	title    string
 	commands []string
 }{
 	{"Lock Commands:", []string{
-		"run", "hold", "acquire", "keepalive", "release", "locks", "leases", "status", "watch", "take", "clear-rank",
+		"run", "status", "locks", "take", "leases", "watch", "acquire", "keepalive", "release", "hold", "clear-rank",
 	}},
 	{"Cluster Commands:", []string{"cluster", "access", "bench"}},
 	{"Server Commands:", []string{"serve", "health", "restore"}},
 }
 
-func init() { cobra.AddTemplateFunc("flagUsages", flagUsages) }
+func init() {
+	cobra.AddTemplateFunc("flagUsages", flagUsages)
+	cobra.AddTemplateFunc("inHelpOrder", inHelpOrder)
+}
+
+// inHelpOrder returns commands in the order of commandGroups. Those without a group keep their order.
+func inHelpOrder(commands []*cobra.Command) []*cobra.Command {
+	position := func(cmd *cobra.Command) int {
+		for _, group := range commandGroups {
+			if group.title == cmd.GroupID {
+				return slices.Index(group.commands, cmd.Name())
+			}
+		}
+		return -1
+	}
+	return slices.SortedStableFunc(slices.Values(commands), func(a, b *cobra.Command) int {
+		return position(a) - position(b)
+	})
+}
 
 // setUpHelp groups the commands of root, and makes the help of all commands show examples.
 func setUpHelp(root *cobra.Command) {
@@ -37,7 +63,9 @@ func setUpHelp(root *cobra.Command) {
 			}
 		}
 	}
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", " | flagUsages"))
+	root.Long = rootHelp
+	edits := strings.NewReplacer(".FlagUsages", " | flagUsages", ":= .Commands", ":= inHelpOrder .Commands")
+	root.SetUsageTemplate(edits.Replace(root.UsageTemplate()))
 	// Cobra adds the completion commands only when it executes root, so the examples cannot be added before that.
 	printHelp := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {

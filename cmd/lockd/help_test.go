@@ -146,7 +146,8 @@ func TestHelpGroupsTheCommands(t *testing.T) {
 	if want := []string{"completion", "help", "man", "version"}; !slices.Equal(ungrouped, want) {
 		t.Errorf("the commands without a group are %q, want %q", ungrouped, want)
 	}
-	order := regexp.MustCompile(`(?s)Lock Commands:.*  run .*Cluster Commands:.*  access .*Server Commands:.*  serve `)
+	order := regexp.MustCompile(`Lock Commands:\n  run .*\n  status .*\n  locks .*\n  take ` +
+		`(?s).*Cluster Commands:\n  cluster .*  access .*Server Commands:\n  serve `)
 	if help := helpOf(t, root); !order.MatchString(help) {
 		t.Error(help)
 	}

@@ -142,8 +142,7 @@ func TestCommandsSeeAllHolders(t *testing.T) {
 	}
 }
 
-// A holder of the Go client publishes a value as docs/reference-clients.md describes. Watch and the event stream
-// report it.
+// A holder of the Go client publishes a value. Watch and the event stream report it.
 func TestHolderPublishesAValue(t *testing.T) {
 	t.Parallel()
 	node := lockdtest.Start(t)

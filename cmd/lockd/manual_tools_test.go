@@ -16,17 +16,19 @@ func TestCommandLinePage(t *testing.T) {
 	shell := manual.NewShell(t, os.Args[0], runMainVariable+"=1", "LOCKD_ADDR="+h.node.Addr())
 	var scripts []*manual.Block
 	for _, b := range manual.Blocks(t, "docs/command-line.md", "") {
-		switch b.Language {
-		case "console":
+		if b.Language == "console" {
 			shell.Run(b)
-		case "text": // output with ids that differ in each run
-		default:
+		} else {
 			scripts = append(scripts, b)
 		}
 	}
-	shell.Run(manual.Blocks(t, "docs/commands.md", "Pools")[0])
+	shell.Script(`test "$(lockd run -x -w 10 nightly -c 'printf one && printf two')" = onetwo`) // the flags of flock
+	shell.Script(`test "$(lockd status)" = "nobody waits for a lock"`)
 	script := blockTexts(t, 1, scripts)[0]
-	renewal := blockTexts(t, 1, manual.Blocks(t, "docs/reference-run.md", ""))[0]
+	const renewal = "lease=$(lockd keepalive --print-lease) || exit\nLOCKD_LEASE=$lease\n"
+	if !strings.Contains(examples["lockd keepalive"]+"\n", renewal) {
+		t.Fatalf("the help of lockd keepalive does not show this renewal:\n%s", renewal)
+	}
 	if !strings.Contains(script, "\nlockd keepalive\n") {
 		t.Fatalf("the script has no keepalive to replace:\n%s", script)
 	}

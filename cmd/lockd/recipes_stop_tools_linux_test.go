@@ -129,7 +129,7 @@ wait
 // TestRecipesStop stops the job of each recipe as its platform does, once in the queue and once while it runs.
 func TestRecipesStop(t *testing.T) {
 	t.Parallel()
-	const recipes, logins = "docs/recipes.md", "docs/security-jwt.md"
+	const recipes, logins = "docs/recipes.md", "docs/security.md"
 	const step, whole = `- run: (.*lockd run .*)`, `(?s)(.*)`
 	for _, tt := range []struct {
 		page, heading, pattern string

@@ -25,7 +25,7 @@ const accessHelp = `Manage access tokens, rules and the cluster's CA. A rule is 
 VERB:NAMESPACE/LOCK, and a name may end with "*". The verbs are read, lock, force, operate, backup,
 metrics and admin. Rules are additive.`
 
-// runExitStatuses are the rows of the table of exit statuses in the help of lockd run and in docs/commands.md.
+// runExitStatuses are the rows of the table of exit statuses in the help of lockd run.
 var runExitStatuses = [][]string{
 	{"0", "with --rank: another run with a rank has superseded this one, and the command did not start"},
 	{strconv.Itoa(exitHeld), "the lock is held or closed, or --latest was superseded; --held-exit changes this status"},
@@ -40,9 +40,15 @@ var runExitStatuses = [][]string{
 func runHelp() string {
 	text := `Acquire locks, all or none, run a command, and release them when it exits. lockd renews the locks
 while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
-the namespace "default". The command gets the fencing token in LOCKD_FENCING_TOKEN, and the number
-of its permit in LOCKD_SLOT. With --any, it gets only one of the locks, and LOCKD_RESOURCE has that
-lock's name without the namespace.
+the namespace "default".
+
+The command gets lockd's addresses and credentials, and these variables. Lists have commas.
+
+    LOCKD_LOCK           the full names of the locks
+    LOCKD_FENCING_TOKEN  their fencing tokens; also in LOCKD_TOKEN, unless that is an access token
+    LOCKD_LEASE          the lease, a secret; it is also in _LOCKD_OUTER_RUNS, for nested runs
+    LOCKD_SLOT           with --limit or --pool: a number from 0 for each permit; unset above 64
+    LOCKD_RESOURCE       with --any: the lock's name without the namespace; with --pool: the resource
 
 lockd run exits with the command's status, or with one of these:
 `

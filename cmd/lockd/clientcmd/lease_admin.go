@@ -31,7 +31,9 @@ the locks once the former holder must have stopped, which is after its TTL, or i
 
 With --host instead of ID, list all leases of a host, ask for confirmation, and end exactly those.
 NAME is the host's whole name as the owners have it: host-3 selects neither host-38 nor
-host-3.example.com. Without a terminal, nothing is ended unless --yes is given.`
+host-3.example.com. Without a terminal, nothing is ended unless --yes is given. The status is 0 if no
+listed lease remains, and it is safe to repeat the command. With --output json, each lease has an
+"outcome": ended, gone (it had already ended), refused, unknown or not_tried.`
 
 // leasesCall is a call of lockd leases.
 type leasesCall struct {
