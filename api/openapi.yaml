@@ -10,6 +10,7 @@ info:
     Unknown or duplicate fields and query parameters, and values of the wrong type, get 400. `null` means not given.
     Integers and booleans may be quoted, and `[]` may stand for an empty body, `metadata` or `pool`. An empty `locks`, and
     an empty or zero `token`, are errors, because a request without them does more.
+    A body may begin with a UTF-8 byte order mark.
 
     The keepalives and releases of a lock and of a multi-lock also accept a *grant* as their body: the response to the
     acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count, so its `ttl`
@@ -20,6 +21,7 @@ info:
 
     Durations are strings with a unit, such as `"90s"` or `"1500ms"`. Tokens and indexes need 64-bit integers, and are
     below 2^53. Timestamps are informational.
+    The unit `d` is 24 hours.
 
     Errors are `application/problem+json` (RFC 9457) with a stable `code`. An unknown path gets 404 `not_found`, and an
     unsupported method 405 `method_not_allowed` with `Allow`. HEAD works wherever GET does.
@@ -35,6 +37,10 @@ info:
     `x-lockd-or-needs` also suffices. A keepalive without a token or a certificate needs some `lock` rule.
     Lists and events omit what the caller may not read. In the last 14
     days of an access token, responses have its expiry in the header `Lockd-Token-Expires`.
+
+    No response names a lock, namespace or owner that the caller may not read, unless the request has named it. That
+    also holds for errors, and for a caller that has the lease's secret. Backups and metrics are not filtered, and a
+    lease's id begins with a hash of its home namespace, which can confirm a guess.
 servers:
   - url: /
 security:
@@ -279,10 +285,12 @@ paths:
       description: |
         Linearizable unless `consistency=stale`. With `index` and `wait`, the request blocks until the lock has changed
         after that index, or until the wait is over. The index grows with every change except the passing of time.
+
+        The index never decreases, but that of a free lock can grow because of other locks.
       parameters:
         - name: consistency
           in: query
-          description: "`stale` reads this node's own replica, without asking a leader."
+          description: "`stale` reads this node's own replica, if it has one, without asking a leader."
           schema: {type: string, enum: [linearizable, stale], default: linearizable}
         - {name: index, in: query, description: The `index` of an earlier response., schema: {type: integer, format: int64, minimum: 0}}
         - {name: wait, in: query, description: "Needs `index`; at most 10m.", schema: {$ref: "#/components/schemas/Duration"}}
@@ -390,6 +398,11 @@ paths:
         Server-sent events named `acquired`, `released`, `expired`, `queued`, `cancelled`, `forced` and `updated`, each
         with an `Event` as its data and its index as its id. A comment is sent every 15 seconds. Events are kept for ten
         minutes, or less under heavy load; if requested ones are gone, the stream begins with the event `lost`.
+
+        A reader that falls too far behind also gets `lost`. `updated` has the new owner, but not the metadata. The
+        `reason` of `cancelled` is `superseded` for a replaced acquire, `other_lock` if a request with `any` got another
+        lock, and `undone` for each new round of a waiting multi-lock. A multi-lock's events in other groups than its
+        first lock's can come about 50 ms after its response.
       parameters:
         - {name: prefix, in: query, description: Only locks whose names have this prefix., schema: {type: string, maxLength: 512}}
         - {name: until, in: query, description: "Ends the stream after this index, and before it waits for an event.", schema: {type: integer, format: int64, minimum: 1}}
@@ -440,6 +453,10 @@ paths:
       operationId: listLeases
       x-lockd-needs: read
       summary: List all leases, or the leases of a namespace, by id.
+      description: |
+        For a caller that may read only a part of the list, a request looks at up to 1,000 results, as in a list of
+        locks. A rule for only some locks of a namespace is slower: the request also scans the leases that use the
+        namespace from other groups, and all its leases if the rule covers thousands of held locks.
       parameters:
         - {name: namespace, in: query, description: The home namespace. By default all leases are listed., schema: {$ref: "#/components/schemas/NamespaceName"}}
         - name: owner
@@ -471,7 +488,11 @@ paths:
       operationId: readLease
       x-lockd-needs: read
       summary: Read a lease with the locks that it holds or waits for.
-      description: The public id is enough.
+      description: |
+        The public id is enough. The caller needs `read` on the whole home namespace, or on one of the lease's locks,
+        and sees only the locks that it may read. In the second case, `owner` is the one on that lock, and without any
+        `read` in the home namespace, `namespace`, `by` and `metadata` are empty or absent. After 2 MiB of `slots` and
+        `resources`, further locks are listed without them.
       responses:
         "200":
           description: The lease.
@@ -543,6 +564,9 @@ paths:
       description: |
         For a holder that has died. The lease's locks stay closed until the holder must have stopped, unless
         `lock_delay` is given, and its waiting requests are refused. Every call is in the audit log.
+
+        Those requests, and their retries with the same key, get `lease_not_found` with `forced`. A 403 has only `force`
+        in `needs` if the caller may not read the lock for which it lacks that rule.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ForceReleaseLeaseRequest"}}}}
       responses:
@@ -683,6 +707,9 @@ paths:
         retry with the same key gets the same lists, and releases no newer grant. If the lease ends meanwhile, the
         response is `lease_not_found`, or has some locks in `not_held`. After `idempotency_mismatch`, groups that did
         not know the key may have released their locks. A one-shot lease can end a few milliseconds after the response.
+
+        Releases that have a key, lack a token and end nothing count against a separate rate, of the size of
+        `caller_rate`.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockReleaseRequest"}}}}
       responses:
@@ -724,6 +751,26 @@ paths:
 
         A retry gets `not_holder` for a grant that has ended. A release that moves from a batch to the single route may
         be refused although it has succeeded. Without a lane or key, undelivered grants are released.
+
+        A lane makes a steady flow of batches safe to retry. Send 128 random bits as `lane`, and number its batches in
+        `sequence`. Reuse a few lanes: a group remembers each for two minutes, and refuses acquires when it has no room
+        for more. A client must follow these rules:
+
+        1. Keep one batch in flight on a lane, and keep the lane secret: a caller with the same name that sends the same
+           batch gets the same leases.
+        2. Count a grant's deadline from the send that returned it.
+        3. After an unknown outcome, send the whole batch again, unchanged, until each operation has had a final result.
+           After a minute, give up and never use that lane again.
+        4. Only if no send had an unknown outcome may you move unfinished acquires, and releases with a `token`, to the
+           routes for a single lock. Use those also to wait, and after 404 or `not_batchable`.
+        5. A batch cannot be withdrawn. If a caller gives up, finish the batch and release its grant.
+
+        Send what has queued up while the previous batch was in flight. A batch needs one log entry in each of its
+        groups and is as slow as the slowest, so keep a queue for each `group` that the results name.
+
+        Refused operations and retries count against the caller's rate too. A batch with acquires or releases, but no
+        valid release, is refused as a whole if its caller has no rate left (429) or may lock nothing (401, 403). A
+        retry whose caller has lost the rule gets `outcome_unknown` instead of the grant.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/BatchRequest"}}}}
       responses:
@@ -1183,6 +1230,8 @@ paths:
       operationId: access
       x-lockd-needs: admin
       summary: List the access tokens and rules.
+      description: |
+        A wait or an event stream counts as a use of its token only when it begins.
       responses:
         "200":
           description: Tokens are without their secrets.
@@ -1199,6 +1248,8 @@ paths:
       operationId: checkAccess
       x-lockd-needs: admin
       summary: Check whether a caller has a permission.
+      description: |
+        Certificates count only if the responding node has `--client-ca`. Limits on source addresses are not checked.
       parameters:
         - {name: name, in: query, required: true, schema: {$ref: "#/components/schemas/CallerName"}}
         - {name: needs, in: query, required: true, schema: {$ref: "#/components/schemas/Rule"}}
@@ -1220,6 +1271,9 @@ paths:
       summary: Create an access token.
       description: |
         In an open cluster, tokens and rules can be changed only through `admin.sock` in a node's data directory.
+
+        A cluster stores up to 10,000 tokens, as hashes. Expired ones stay listed for at least a week, unless new ones
+        need their room.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/TokenRequest"}}}}
       responses:
@@ -1271,6 +1325,8 @@ paths:
       operationId: rotateToken
       x-lockd-needs: admin
       summary: Replace an access token, keeping its name and rules.
+      description: |
+        The new token lasts 90 days, whatever the TTL of the old one was.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
@@ -1351,8 +1407,28 @@ paths:
       summary: Accept the JWTs of an issuer, or replace its settings.
       description: |
         The caller with a JWT is named `ISSUER:CLAIM`, and only grants that begin with `ISSUER:` match it. The request
-        fetches nothing. A cluster has up to 100 issuers. The response is 409 if another issuer has the URL, or if
-        grants begin with `ISSUER:` and the issuer is new or would get another `url` or `name_claim`.
+        fetches nothing. A cluster has up to 100 issuers. The response is 409 if another issuer has the URL and the
+        audience, or if grants begin with `ISSUER:` and the issuer is new or would get another `url` or `name_claim`.
+
+        Any other change closes the waiting requests and event streams of its callers. Issuers may share a URL if their
+        audiences differ; a JWT with the audiences of two of them is refused.
+
+        A JWT needs the claims `iss`, `aud` and `exp`, and has at most 16 KiB. It is signed with `RS*`, `PS*`, `ES*` or
+        `EdDSA`, and an RSA key has at least 2,048 bits. `exp` has no leeway, and `nbf` may be a minute ahead of the
+        node's clock. The name claim is a string at the top level; `email` is refused if `email_verified` is false. An
+        open cluster ignores JWTs of other issuers and audiences.
+
+        Without `jwks`, each node fetches up to 100 keys by OIDC discovery at `url`, through `HTTPS_PROXY` if that is
+        set. It does so when it starts or learns of the issuer, every five minutes, and 30 seconds after a failure. A
+        request with an unknown key waits up to five seconds for a fetch, of which there is at most one every two
+        seconds. While fetches fail, known keys keep working and others get 503. A withdrawn key is refused after the
+        next fetch, but open waits and streams last until their JWT expires. A set without a usable key withdraws all
+        keys.
+
+        With `renew_by_secret`, keepalives, releases, revocations and withdrawals with `lease` need no valid JWT, for as
+        long as the lease's maker has some `lock` rule. Their responses name no other lock. A keepalive with a longer
+        `ttl` gets 401, as does a lease that was not made with a JWT. The acquires of a batch get `unavailable`. A lease
+        that has ended gets `lease_not_found`, but a retry that still has the expired JWT gets its first result.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/IssuerRequest"}}}}
       responses:
@@ -1375,6 +1451,9 @@ paths:
       operationId: removeIssuer
       x-lockd-needs: admin
       summary: Remove an issuer and its grants.
+      description: |
+        The waits of its callers fail immediately. They can neither renew nor release, so their locks stay held until
+        the TTL runs out.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       responses:
         "200":
@@ -1402,6 +1481,11 @@ paths:
         Secrets signed with the old key are accepted for `grace`, and a keepalive with one returns the new `lease`.
         `grace` must cover the longest TTL in use. After it, the nodes forget the old key. Up to 10 old keys are
         accepted at a time.
+
+        The grace period may begin again if the system group's leader crashes. A restored cluster has a new key, and
+        accepts the backup's keys only for restored leases, until they end or the key is rotated. A key that was in its
+        grace period in the backup expires an hour after the restored cluster starts serving, or after the longest TTL
+        if that is longer.
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RotationRequest"}}}}
       responses:
@@ -1449,6 +1533,13 @@ paths:
       operationId: invite
       x-lockd-needs: admin
       summary: Invite a node to a secured cluster.
+      description: |
+        An invitation lasts an hour by default, and at most 30 days. Backups contain none. It ends when the CA is
+        rotated, and with the access of the caller that made it:
+
+        - with a token: when the token is revoked or expires, which for a rotated token is after its `grace`
+        - with a client certificate, or as `anyone`: when the name loses `admin`
+        - with a JWT: when the name loses `admin`, or the issuer is changed or removed, but not when the JWT expires
       parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/InvitationRequest"}}}}
       responses:
@@ -1713,10 +1804,16 @@ components:
     accessToken:
       type: http
       scheme: bearer
-      description: An access token from `lockd access token`, or the one in `admin.token`.
+      description: |
+        An access token from `lockd access token`, or the one in `admin.token`. It can also be a JWT of one of
+        `/v1/access/issuers`. When either expires, its waiting requests and event streams are closed.
     clientCertificate:
       type: mutualTLS
-      description: A client certificate whose name has rules from `lockd access allow`.
+      description: |
+        A client certificate whose name has rules from `lockd access allow`. Certificates from other CAs than those of
+        `--client-ca` are refused. Within a second after a certificate has expired, or a node has reloaded that file
+        without its CA, the node closes its connections. An empty file trusts no CA. An open cluster with `--client-ca`
+        refuses callers without a certificate, even with a token, except on the public routes and `admin.sock`.
 
   # Generators put all components in one scope, so parameters and responses do not reuse the names of schemas.
   parameters:
@@ -1769,6 +1866,8 @@ components:
       description: |
         For an acquire with `wait`: the ids of up to 16 other leases that the caller holds, separated by commas. They serve only
         the report of deadlocks.
+
+        They may differ between retries.
       schema: {type: string}
     IdempotencyKey:
       name: Idempotency-Key
@@ -1783,6 +1882,9 @@ components:
         key are taken for one, and both are told that they hold the lock.
         Under `/v1/access`, a retry gets the same token or invitation, or 409 if that is no longer valid. Another body gets
         422. The secret is derived from the key and the `Authorization` header, so use a long random key.
+        For a token or an invitation, another such header gets 422 too. A retry gets 401 if the first attempt has
+        revoked the caller's token. The lists of nodes and the policy in its response are the current ones. The nodes'
+        clocks must agree within eight minutes.
       schema: {type: string}
     Limit: {name: limit, in: query, description: The size of the page., schema: {type: integer, format: int64, minimum: 1, maximum: 1000, default: 100}}
     After: {name: after, in: query, description: The `next` of the previous page., schema: {type: string, maxLength: 512}}
@@ -1869,6 +1971,9 @@ components:
       description: |
         `quota_exceeded`: too many waiters, locks of one lease, or remembered keys, or one of the configured quotas, which
         `quota` names. Those never refuse renewals and releases.
+        `group_bytes` limits the memory of a group or a node, for locks or for keys, and `detail` says which.
+        `caller_leases` limits a caller's leases in a group. `caller_waits` and `caller_rate` limit its waiting requests
+        and its requests per second at one node.
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
     CallerQuotaExceeded:
@@ -1906,6 +2011,8 @@ components:
       description: |
         The resource of each slot: names without control characters, at most 16 KiB together. In a request, it implies mode
         `permit`, `slots`, and a `limit` of its length. While the lock is in use, all its `permit` requests need the same list.
+
+        A name has no comma and no outer space.
     Slots:
       type: array
       minItems: 1
@@ -2057,6 +2164,9 @@ components:
       description: |
         The token of the last listed holder, if more follow. Read the lock, or verify, with it as `holders_after`. A page
         with much metadata has fewer than 100 holders.
+
+        Each page is a separate read: a holder that stays is listed exactly once, and pages with the same `index` are
+        consistent.
     ReleasedCount:
       type: integer
       format: int64
@@ -2401,6 +2511,8 @@ components:
       description: |
         An acquire needs `lock`, and may have `mode`, `permits`, `limit`, `slots` and `pool`. A release needs `lock` and
         `lease`, and may have `token` and `lock_delay`. A locate has only `namespace`.
+
+        A release never cancels a wait.
       required: [op, namespace]
       properties:
         op: {type: string, enum: [acquire, release, locate]}
@@ -2421,7 +2533,17 @@ components:
         results: {type: array, items: {$ref: "#/components/schemas/BatchResult"}}
     BatchResult:
       type: object
-      description: A failure has `code` and `detail`. A grant has `lease` and `token`, a release the released `token`, and a locate only `group`.
+      description: |
+        A failure has `code` and `detail`. A grant has `lease` and `token`, a release the released `token`, and a locate
+        only `group`. These codes have a special meaning in a batch:
+
+        - `invalid_request`: this operation is malformed. Invalid JSON, a duplicate field or a wrong field outside
+          `operations` fails the whole request with 400.
+        - `lock_held`: as for a single lock, but without the holders.
+        - `not_batchable`: use the route for a single lock. For example, a multi-lock has reserved the lock, the release
+          concerns another group too, or the pools of the batch exceed 256 KiB.
+        - `idempotency_mismatch`, `stale_sequence`: the key was used for another batch in this group, or the lane for
+          another or a later one. Other groups do not know that, and carry out their operations.
       properties:
         group: {type: integer, format: int64, minimum: 1, description: The namespace's group. Absent if the operation failed before the node looked it up.}
         code: {type: string, description: As in a Problem.}
@@ -2456,7 +2578,9 @@ components:
           type: boolean
           description: |
             Grants exactly one of the locks: the first in the list that is free, or the first that becomes free. The
-            locks must be exclusive and in one namespace, and `lease` must be absent. A name must not look like a list.
+            locks must be exclusive and in one namespace, and `lease` must be absent. A name must not look like a list:
+            it has no comma, no outer space, and not its namespace after a space. The caller needs `lock` for each. The
+            request is part of a deadlock only if all its locks are.
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         ttl: {$ref: "#/components/schemas/Duration"}
         owner: {$ref: "#/components/schemas/Owner"}

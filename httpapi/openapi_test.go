@@ -501,6 +501,9 @@ func TestOperationsHaveIDsAndSecurity(t *testing.T) {
 		if operation["operationId"] == nil {
 			t.Errorf("%s %s has no operationId", rt.method, rt.path)
 		}
+		if summary, _ := operation["summary"].(string); summary == "" {
+			t.Errorf("%s %s has no summary", rt.method, rt.path)
+		}
 		// The web pages need no rule themselves, but pass their visitor's credentials to the API.
 		isPublic := rt.needs == needsNothing && !strings.HasPrefix(rt.path, guard.WebPagesPath)
 		own, overrides := operation["security"].([]any)

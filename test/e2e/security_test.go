@@ -97,7 +97,7 @@ func TestSecurityPageOpenCluster(t *testing.T) {
 
 func TestPeerCertificatesPage(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/security-peers.md", "")
+	blocks := manual.Blocks(t, "docs/security.md", "Certificates between nodes")
 	shell := manual.NewShell(t, proc.BuildBinary(t))
 	shell.Run(blocks[0])
 
@@ -121,7 +121,7 @@ func TestPeerCertificatesPage(t *testing.T) {
 
 func TestWebPagesPage(t *testing.T) {
 	t.Parallel()
-	blocks := manual.Blocks(t, "docs/web-pages.md", "")
+	blocks := manual.Blocks(t, "docs/operations.md", "Web pages")
 	shell := newNodeShell(t)
 	serveInBackground(shell, "lockd serve --secure", "--secure")
 	token := strings.TrimSpace(shell.Run(blocks[1]))
