@@ -111,7 +111,8 @@ func (w *watchdog) killIfDue(remaining time.Duration) (pause time.Duration, isKi
 	if remaining <= 0 {
 		w.kill()
 		// The supervisor was killed too, possibly before it could report the loss.
-		w.report("the lock is lost, so the command was killed")
+		w.report("the lock is lost, so the command was killed; " +
+			"unless an earlier message names another cause, this process or its machine was paused")
 		return 0, true
 	}
 	return min(remaining, checkInterval), false

@@ -35,9 +35,6 @@ func TestCIRunsTheReadmesCommands(t *testing.T) {
 	})
 	for _, b := range manual.Blocks(t, "README.md", "Run it") {
 		command := strings.TrimSpace(b.Text())
-		if args, isLockd := strings.CutPrefix(command, "lockd"); isLockd {
-			command = "go run ./cmd/lockd" + args // CI does not install the binary
-		}
 		if !slices.ContainsFunc(code, func(line string) bool { return strings.Contains(line, command) }) {
 			t.Errorf(".ci/run does not run %q", command)
 		}
