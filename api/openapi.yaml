@@ -1894,7 +1894,9 @@ components:
     TokenLocation: {description: Where the token can be revoked., schema: {type: string}}
     LockdLeader:
       description: |
-        If another node leads the namespace's group: its REST address. Check `Lockd-Cluster` there before using it.
+        If another node leads the namespace's group: its REST address. Behind a proxy it may lead to another cluster,
+        so first request its `/healthz` without credentials and check `Lockd-Cluster`. After a failure or a second of
+        silence, return to the configured addresses, and send keepalives only to those.
         Multi-locks use the namespace of their first lock, and an acquire with `lease` gets no hint.
       schema: {type: string}
     RetryAfter: {description: When to try again in whole seconds; `retry_after_ms` has it exactly., schema: {type: integer, format: int64}}

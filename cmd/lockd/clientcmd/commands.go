@@ -27,6 +27,8 @@ func Commands() []*cobra.Command {
 	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",
 		cobra.ExactArgs(1), takeCommand)
 	take.Long = takeHelp
+	bench := cli.NewCommand("bench [flags]", "benchmark a running cluster", cli.NoArgs, benchCommand)
+	bench.Long = benchHelp
 	return []*cobra.Command{
 		run,
 		newHoldCommand(),
@@ -44,7 +46,7 @@ func Commands() []*cobra.Command {
 		leasesCommand(),
 		cli.NewCommand("watch [flags] NAMESPACE[/PREFIX]", "stream the lock events of a namespace",
 			cobra.ExactArgs(1), watchCommand),
-		cli.NewCommand("bench [flags]", "benchmark a running cluster", cli.NoArgs, benchCommand),
+		bench,
 		clusterCommand(),
 		accessCommand(),
 	}

@@ -18,6 +18,18 @@ so the script must check that it got a lease.`
 const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
 stopped, which is after its TTL, or immediately with --now.`
 
+const benchHelp = `Benchmark a running cluster. Depending on --workload, each client repeatedly:
+
+  pair, pair-oneshot          acquires and releases its own lock; with --minimal-client, only
+                              pair-oneshot uses a new lease each time
+  keepalive, keepalive-batch  renews one lease, or many in one request
+  contend                     waits for a lock that all clients want
+  foreign                     acquires a lock outside the group of its lease
+  multilock, multilock-same   acquires two locks, in two groups or in one namespace
+  multilock-contend           waits for two of eight locks in two groups
+
+The keepalives and foreign always use the minimal client.`
+
 const clusterHelp = `Inspect and change a running cluster. Changes are queued, and the command waits for its change
 unless --wait=false is given. Interrupting the wait with Ctrl-C does not cancel the change.`
 
