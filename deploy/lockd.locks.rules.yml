@@ -18,7 +18,7 @@ groups:
           max by (job, cluster, namespace, lock) (lockd_lock_hold_seconds)
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
 
-      # Exists for a lock that nobody has acquired or held for 25 hours, and that was named before them. A node that
+      # Exists for a lock that nobody has acquired or held for 25 hours, and has been listed for that long. A node that
       # restarts can lose a grant before it is scraped, so a holder also counts as a run. For a job with another
       # period, copy this rule and its alert, and replace every 25h in them.
       - record: lock:lockd_lock_grants_total:none25h

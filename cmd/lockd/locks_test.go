@@ -288,7 +288,7 @@ func TestTake(t *testing.T) {
 		{[]string{"--reason", "stuck"}, cli.ExitUsage, "usage: lockd take"},
 		{[]string{"jobs/a", "--reason", "stuck", "--token", "999"}, cli.ExitFailed, "no such holder"},
 		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitOK, `taken from "ann"; others can have the lock in 1h0m0s`},
-		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitFailed, "no such holder"},
+		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitFailed, "no holder, but is closed"},
 	} {
 		status, stdout, stderr := take(step.args...)
 		if status != step.status || !strings.Contains(stdout+stderr, step.output) {

@@ -84,7 +84,7 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 		return errors.New("the lock has no such holder, and its lock-delay may protect another one; " +
 			"if all its current and former holders have stopped, use --now without --token")
 	case isClosed:
-		return errors.New("the lock has no such holder, and is closed by a lock-delay; --now ends that")
+		return errors.New("the lock has no holder, but is closed by a lock-delay; --now ends that")
 	}
 	return errors.New("the lock has no such holder; \"lockd status NAME\" shows its holders")
 }
