@@ -13,6 +13,7 @@ import (
 // A JWT lasts minutes, so a wait can outlive it, and the node then ends the wait with 401. Whoever writes the token
 // file may also be late. Such a 401 is retried like a failure of the node. Every other one is final, so that wrong
 // credentials fail immediately.
+// A command that starts with a JWT that has just expired therefore waits for the next one too, even with --no-wait.
 
 const (
 	// maxTokenGap is how long after the expiry of a JWT the client waits for its successor.

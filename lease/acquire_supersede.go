@@ -9,6 +9,8 @@ import (
 
 // An acquire with Supersede cancels the waiting request for its lock that also has it, and takes its place (R33). So
 // at most one such request waits for a lock, and the lock's record points to it.
+// Requests of one lease share their position in the queue and are superseded together, so they must agree on Supersede.
+// Otherwise the later one is refused with MODE_CONFLICT.
 //
 // The hard part is that a retry looks like a new request, and would cancel one that came after its first send. Every
 // superseding acquire therefore gets a start number: the group's counter when it was first queued or granted. The

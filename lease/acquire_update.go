@@ -10,6 +10,9 @@ import (
 // An acquire can give a new owner or new metadata to the locks that its lease already holds, or to
 // the request in which the lease already waits (R28). A holder changes at the moment in which the
 // acquire is granted, so that a refused acquire changes no holder. It keeps its token.
+//
+// A waiter changes immediately, and keeps the new values even if the later acquire times out. It keeps its position in
+// the queue, unless it waits in several namespaces or outside its lease's group.
 
 // UpdateFormat is the first format in which a repeated acquire stores its owner and metadata.
 //

@@ -16,6 +16,7 @@ const (
 	// rankRetentionMillis is how long a lock remembers its rank after the last request that it accepted with it.
 	rankRetentionMillis = 24 * 60 * 60 * 1000
 	// rankBytes is the size of a rank without its owner and its timer, with the record of an otherwise unused lock.
+	// With both, a remembered rank takes about 1 KiB of its group's budget.
 	rankBytes = 300
 )
 

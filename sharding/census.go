@@ -14,6 +14,8 @@ import (
 
 // The leader of a group finds its largest namespaces and oldest holds by reading all its leases and locks, every few
 // seconds. Scrapes and the status only read the last result, so that no caller can make a group do more work.
+// Their lists therefore lag by up to seven seconds, plus about ten for each million locks on the leader's node, or for
+// each 100,000 namespaces.
 const (
 	censusInterval = 2 * time.Second
 	// censusStepRecords bounds the time for which a step occupies the group's goroutine, to about half a millisecond.

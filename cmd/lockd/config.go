@@ -129,8 +129,8 @@ type TLSConfig struct {
 	// PeerNames are the patterns of names in certificates that stand for nodes, as in
 	// transport.CertificateConfig.
 	PeerNames []string
-	// Cert and Key are the certificate and the key of the listeners for clients. If they are
-	// empty, the node serves plain HTTP there.
+	// Cert and Key are the certificate and the key of the listeners for clients, both --listen and
+	// --consul-listen. If they are empty, the node serves plain HTTP there.
 	Cert, Key string
 	// ClientCA has the authorities that sign certificates of clients. If it is empty, the node
 	// asks clients for none.

@@ -84,6 +84,8 @@ func (m moment) Elapsed() string { return durationInWords(time.Since(m.Time)) }
 // A holder promises only to renew its lease within the TTL. The libraries and lockd run do so after a third of it, but
 // a script that holds with lockd acquire may be silent for nearly all of it, and the cluster cannot tell them apart. So
 // the pages point out a long silence, and presume death only once the promise is broken.
+//
+// A waiter has no sign of life, because the TTL of the lease that its acquire creates begins only with the grant.
 type lastSign struct {
 	Moment moment
 	// IsSilent: more than half of the TTL has passed.

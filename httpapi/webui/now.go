@@ -44,6 +44,8 @@ func (p *pages) showNow(w http.ResponseWriter, r *http.Request) {
 	p.render(w, r, http.StatusOK, "now.html", &page{Title: "Now", Path: "./", News: news, Content: &content})
 }
 
+// addWaits lists the awaited locks. The scan is bounded, so in a large cluster the page can miss a silent holder: it
+// examines up to 10,000 waits, the first 10 holders of each lock, and 200 holders whose lease is in another group.
 func (c *nowContent) addWaits(rest restCaller) {
 	var err error
 	if c.Scan, err = rest.scanWaits(); err != nil {

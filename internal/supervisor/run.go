@@ -89,6 +89,7 @@ func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
 
 // terminate asks all processes to end, and has them killed after the grace period. It does so only once, because many
 // programs skip their cleanup after a second SIGTERM.
+// The command of a nested run can still get SIGTERM twice when the outer run stops it: once from each run.
 func (r *run) terminate(now time.Duration) {
 	r.timeoutAt, r.helpersDueAt = unlimited, unlimited
 	if r.killAt == unlimited {

@@ -41,7 +41,8 @@ func (c *accessCall) printWarnings(warnings []string) {
 	}
 }
 
-// checkAccess exits with cli.ExitFailed if the answer is no.
+// checkAccess exits with cli.ExitFailed if the answer is no. Several tokens, a JWT and a certificate can have the same
+// name, and the command exits with 0 if any of them is allowed.
 func (c *accessCall) checkAccess(ctx context.Context) error {
 	q := url.Values{"name": {c.Args[0]}, "needs": {strings.Join(c.Args[1:], ":")}}
 	var a api.AccessCheckDetails

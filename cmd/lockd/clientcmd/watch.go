@@ -30,7 +30,7 @@ type eventWatch struct {
 }
 
 // watchCommand is lockd watch: it prints a line for each event of a namespace, until its context
-// ends.
+// ends. When its JWT expires, it reconnects with the next one, and exits if there is none.
 func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 	w := new(eventWatch)
 	past := f.Bool("past", false, "start with the events of the last few minutes")
