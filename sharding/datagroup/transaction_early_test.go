@@ -539,3 +539,23 @@ func TestR45LeaseIsCreatedAgainDuringTheDelay(t *testing.T) {
 	}
 	h.expectNothingLeft()
 }
+
+// R30: a Cancel that meets an intent waits for the Finish at the participant's leader. If the leadership ends first,
+// the result is RESERVED, and the lock has not been taken back.
+func TestR30WithdrawalIsNotDoneWhileALockIsReserved(t *testing.T) {
+	h := newEarlyRig(t)
+	h.commitEarly(withTestKey(h.multiLock(1, 0)))
+	withdrawal := withTestKey(h.multiLock(2, 0))
+	lease.MakeWithdrawal(withdrawal.GetAcquire())
+	withdrawn := h.do(withdrawal)
+	h.pass(0)
+	cancels := h.sent
+	if len(cancels) != 2 {
+		t.Fatalf("sent %d commands, want a Cancel to each other namespace", len(cancels))
+	}
+	h.answer(cancels[0], &leasepb.Result{})
+	h.answer(cancels[1], &leasepb.Result{Code: leasepb.Code_RESERVED})
+	if !errors.Is(withdrawn.err, routing.ErrLeaderChanged) {
+		t.Errorf("got %+v, want an error that makes the node send the withdrawal again", withdrawn)
+	}
+}

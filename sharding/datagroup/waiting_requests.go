@@ -174,7 +174,11 @@ func (q *waitingRequests) cancelRemoteGrants(cmd *leasepb.Cancel, r *leasepb.Res
 	d, cancels := q.leader.newPromise(routing.ErrLeaderChanged), lease.UndoGrant(r, false, q.leader.shard.requests.WallClock().UnixMilli())
 	open := len(cancels)
 	for _, cancel := range cancels {
-		sendMessage(q.leader, lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}, routing.GoneWithin, func(_ time.Duration, _ *leasepb.Result, err error) {
+		to, m := lease.HashNamespace(cancel.GetCancel().Lock.Namespace), routing.Message{Command: cancel}
+		sendMessage(q.leader, to, m, routing.GoneWithin, func(_ time.Duration, r *leasepb.Result, err error) {
+			if r.GetCode() == leasepb.Code_RESERVED { // no leader was there to wait for the intent, so the lock stays
+				err = routing.ErrLeaderChanged
+			}
 			if open--; open == 0 || err != nil {
 				d.Settle(&leasepb.Result{}, err)
 			}
