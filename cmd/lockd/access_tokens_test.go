@@ -83,6 +83,31 @@ func TestLocalCommandsWorkAfterARotation(t *testing.T) {
 	}
 }
 
+func TestRefusedOperatorLearnsOfRecover(t *testing.T) {
+	_, dir := startLocalSecuredNode(t)
+	wantRefusal := func(text string, wantsHint bool) {
+		t.Helper()
+		for _, command := range [][]string{{"cluster", "status"}, {"access", "list"}, {"locks"}} {
+			status, _, stderr := lockd(t, command...)
+			hasHint := strings.Contains(stderr, `"lockd access recover"`)
+			if status != cli.ExitFailed || !strings.Contains(stderr, text) || hasHint != wantsHint {
+				t.Errorf("%v: exit status %d, want %q, with a hint: %v\n%s", command, status, text, wantsHint, stderr)
+			}
+		}
+	}
+	revoked := readAdminToken(t, dir)
+	mustRunAccess(t, "revoke", revoked)
+	wantRefusal("the token is not valid", true)
+
+	if err := os.Remove(filepath.Join(dir, datadir.AdminToken)); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusal("LOCKD_TOKEN", true)
+
+	t.Setenv("LOCKD_TOKEN", revoked) // as a job has it
+	wantRefusal("the token is not valid", false)
+}
+
 func TestRevokeTakesAWholeToken(t *testing.T) {
 	node, dir := startLocalSecuredNode(t)
 	leaked, _ := mustRunAccess(t, "token", "ci", "read")
@@ -94,6 +119,19 @@ func TestRevokeTakesAWholeToken(t *testing.T) {
 	}
 	if _, stderr := mustRunAccess(t, "revoke", readAdminToken(t, dir)); !strings.Contains(stderr, "lockd access recover") {
 		t.Errorf("no hint after revoking the local admin token: %q", stderr)
+	}
+}
+
+func TestRecoverShowsTheIDOfItsToken(t *testing.T) {
+	_, dir := startLocalSecuredNode(t)
+	stdout, stderr := mustRunAccess(t, "recover")
+	token := readAdminToken(t, dir)
+	id := string(access.FindTokenID(token))
+	if !strings.Contains(stderr, `"lockd access revoke `+id+`"`) || strings.Contains(stderr, token) {
+		t.Errorf("stderr must have the id %s, and not the token: %s", id, stderr)
+	}
+	if !strings.Contains(stdout, "admin.token has a new admin token, until ") || strings.Contains(stdout, id) {
+		t.Errorf("stdout has changed for scripts: %s", stdout)
 	}
 }
 

@@ -89,6 +89,8 @@ func (c *accessCall) recoverAdminToken(ctx context.Context) error {
 	if _, err := c.ask(ctx, changeAccess(http.MethodPost, "tokens", c.newTokenRequest("admin", "admin")), &t); err != nil {
 		return err
 	}
+	// The id comes first, because the token exists even if it cannot be stored.
+	fmt.Fprintf(c.Stderr, "created token %s; \"lockd access revoke %[1]s\" revokes it\n", t.ID)
 	if err := datadir.WriteAdminToken(c.dataDir, t.Token); err != nil {
 		return err
 	}

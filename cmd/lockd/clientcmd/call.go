@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +22,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
 	"lockd/internal/cmdline"
 	"lockd/internal/printable"
@@ -150,6 +152,18 @@ var errServiceDown = errors.New("\"lockd cluster status\" shows which nodes are 
 // errNoNode replaces errServiceDown if no node has responded, because "lockd cluster status" would fail too.
 var errNoNode = errors.New("no node was reached; --addr or LOCKD_ADDR sets their addresses")
 
+// errNoAdminToken is joined to a 401 of a caller that may be an operator without a valid admin token.
+var errNoAdminToken = errors.New(`if you operate this secured cluster and have no valid admin token, ` +
+	`run "lockd access recover" on a node's machine`)
+
+// mayLackAdminToken reports whether a refused caller has no credentials, or uses a node's admin token. The holder of
+// another token needs a new one of that kind instead.
+func (c *call) mayLackAdminToken() bool {
+	credentials := &c.nodes.credentials
+	isAnonymous := !c.nodes.hasToken() && credentials.ClientCertFile == ""
+	return isAnonymous || filepath.Base(credentials.AccessTokenFile) == datadir.AdminToken
+}
+
 func (c *call) countResponse(sent client.Call) {
 	problem, isProblem := errors.AsType[*client.Error](sent.Err)
 	if sent.Err == nil || isProblem && problem.Code != "" {
@@ -191,6 +205,8 @@ func (c *call) ask(ctx context.Context, r client.Request, to any) (json.RawMessa
 		err = errors.Join(err, errNoNode)
 	case isOutage && hasResponse && !strings.HasPrefix(r.Path, "/v1/cluster"):
 		err = errors.Join(err, errServiceDown)
+	case isProblem && problem.Code == "unauthenticated" && c.mayLackAdminToken():
+		err = errors.Join(err, errNoAdminToken)
 	}
 	return nil, err
 }
