@@ -42,16 +42,17 @@ var ErrSupervisorDied = errors.New("the process that renews the lock has died, s
 
 // Watch executes this program again, with the same arguments, as the supervisor. It
 // returns how that process has exited when nothing is left of what it has started.
+// locks names the locks in the report of a loss.
 //
 // The caller must not have asked for forwardedSignals before.
-func Watch(report func(text string)) (Exit, error) {
+func Watch(locks string, report func(text string)) (Exit, error) {
 	forwarded := forwardedSignals()
 	signals := make(chan os.Signal, len(forwarded))
 	signal.Notify(signals, forwarded...)
 	defer signal.Stop(signals)
 	witness := startWitness() // first, so that it does not inherit the supervisor's files
 	defer witness.close()
-	w, err := startSupervisor(report)
+	w, err := startSupervisor(locks, report)
 	if err != nil {
 		return Exit{}, fmt.Errorf("start the supervisor: %w", err)
 	}
@@ -102,6 +103,7 @@ func Watch(report func(text string)) (Exit, error) {
 // watchdog is the supervisor and all that it has started, seen from outside.
 type watchdog struct {
 	*descendants
+	locks      string // their names, for reports
 	permission permission
 	forward    *os.File // takes signals for the command; closed when this process ends
 }
@@ -111,14 +113,14 @@ func (w *watchdog) killIfDue(remaining time.Duration) (pause time.Duration, isKi
 	if remaining <= 0 {
 		w.kill()
 		// The supervisor was killed too, possibly before it could report the loss.
-		w.report("the lock is lost, so the command was killed; " +
+		w.report(w.locks + ": the lock is lost, so the command was killed; " +
 			"unless an earlier message names another cause, this process or its machine was paused")
 		return 0, true
 	}
 	return min(remaining, checkInterval), false
 }
 
-func startSupervisor(report func(string)) (*watchdog, error) {
+func startSupervisor(locks string, report func(string)) (*watchdog, error) {
 	permission, shared, err := newPermission()
 	if err != nil {
 		return nil, err
@@ -151,5 +153,5 @@ func startSupervisor(report func(string)) (*watchdog, error) {
 	if err != nil {
 		return nil, errors.Join(err, forward.Close())
 	}
-	return &watchdog{d, permission, forward}, nil
+	return &watchdog{d, locks, permission, forward}, nil
 }

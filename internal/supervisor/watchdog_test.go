@@ -17,7 +17,7 @@ func TestWatchdogKillsWhenThePermissionIsOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.kill()
-	w := watchdog{descendants: d}
+	w := watchdog{descendants: d, locks: "jobs/a"}
 	for remaining, want := range map[time.Duration]time.Duration{
 		unlimited:        checkInterval, // the machine may sleep
 		time.Millisecond: time.Millisecond,
@@ -29,8 +29,8 @@ func TestWatchdogKillsWhenThePermissionIsOver(t *testing.T) {
 	if _, isKilled := w.killIfDue(0); !isKilled {
 		t.Fatal("the command outlives its permission")
 	}
-	if len(reports) != 1 || !strings.Contains(reports[0], "the lock is lost") {
-		t.Errorf("reports: %q, want one that names the loss", reports)
+	if len(reports) != 1 || !strings.Contains(reports[0], "jobs/a: the lock is lost") {
+		t.Errorf("reports: %q, want one that names the lock and its loss", reports)
 	}
 	select {
 	case status := <-d.ended:

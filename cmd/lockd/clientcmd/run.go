@@ -94,7 +94,11 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	if _, err := findCommand(command[0]); err != nil { // before the lock is taken
 		return startError(err)
 	}
-	if exit, err = supervisor.Watch(report); err != nil {
+	separator := ", "
+	if o.anyOne {
+		separator = " or " // only the supervisor learns which one is granted
+	}
+	if exit, err = supervisor.Watch(strings.Join(names, separator), report); err != nil {
 		return cli.StatusError{Status: exitRunFailed, Err: err}
 	}
 	return cli.StatusError{Status: exit.Status}
