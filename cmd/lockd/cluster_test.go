@@ -204,7 +204,7 @@ func TestClusterShows(t *testing.T) {
 	serveCluster(t, &fakeCluster{changes: changesOf(removal, api.ChangeDone, ""), dead: "127.0.0.1:0"})
 	for line, want := range map[string][]string{
 		"cluster": {
-			"cluster c1, format 2, epoch 5 of the ring, as n1 knows it\n",
+			"cluster c1, data format 2, as seen by n1\n",
 			"NODE  UP   STATE    ROLE     REPLICAS  LEADS  VERSION  REST         PEER\n",
 			"n1    yes  active   voter    2         1      v1.2.0   127.0.0.1:0  127.0.0.1:7081\n",
 			"n2    NO   active   voter    2         0      v1.2.1   127.0.0.1:0  127.0.0.1:7082\n",

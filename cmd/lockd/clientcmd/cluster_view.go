@@ -44,7 +44,7 @@ func yesNo(b bool) string {
 
 func (c *clusterCall) showStatus(ctx context.Context) error {
 	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, func(out io.Writer, v *api.Cluster) {
-		fmt.Fprintf(out, "cluster %s, format %d, epoch %d of the ring, as %s knows it\n%s\n\n", v.ID, v.Format, v.Epoch, v.Node, toleranceText(v))
+		fmt.Fprintf(out, "cluster %s, data format %d, as seen by %s\n%s\n\n", v.ID, v.Format, v.Node, toleranceText(v))
 		if v.Insecure {
 			fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
 				"  without --secure: see that flag in lockd serve --help\n"+
