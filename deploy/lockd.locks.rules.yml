@@ -18,7 +18,7 @@ groups:
           max by (job, cluster, namespace, lock) (lockd_lock_hold_seconds)
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
 
-      # Exists for a lock that nobody has acquired or held for 25 hours, and has been listed for that long. A node that
+      # Exists for a lock that nobody has acquired or held for 25h, and has been listed for that long. A node that
       # restarts can lose a grant before it is scraped, so a holder also counts as a run. For a job with another
       # period, copy this rule and its alert, and replace every 25h in them.
       - record: lock:lockd_lock_grants_total:none25h
@@ -41,8 +41,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has not run for a day"
-          description: "Nobody has held {{ $labels.namespace }}/{{ $labels.lock }} for 25 hours."
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has not run for 25h"
+          description: "Nobody has held {{ $labels.namespace }}/{{ $labels.lock }} for 25h."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotrun"
 
       # Choose a limit above the job's --hold, for which a crashed job keeps its lock, and below its --max-time.

@@ -133,6 +133,20 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 	}
 }
 
+// The manual tells users to replace every 25h with their job's period.
+func TestReplacingThePeriodChangesTheAlertsText(t *testing.T) {
+	rules := readRules(t, examplesFile)
+	i := slices.IndexFunc(rules, func(r alertRule) bool { return r.Alert == "LockdJobNotRun" })
+	if i < 0 {
+		t.Fatal("there is no alert LockdJobNotRun")
+	}
+	for _, name := range []string{"summary", "description"} {
+		if text := rules[i].Annotations[name]; !strings.Contains(text, " for 25h") {
+			t.Errorf("the %s does not give the period as 25h: %s", name, text)
+		}
+	}
+}
+
 func TestDashboardIsSmallAndComplete(t *testing.T) {
 	var dashboard struct {
 		Panels []struct {
