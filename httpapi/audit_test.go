@@ -170,6 +170,19 @@ func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
 	}
 }
 
+// A forced event does not name its caller. Without an audit file, only the node's log does.
+func TestNodesLogNamesWhoForced(t *testing.T) {
+	text, token := tokenFor(1, "ops", "force")
+	for _, path := range []string{"/v1/namespaces/jobs/locks/nightly", "/v1/leases/" + fakeID.String()} {
+		n := start(t, &fakeService{policy: policyOf(token)})
+		n.ask("POST", path+"/force-release", `{"reason":"stuck"}`, bearer(text)...).wantStatus(http.StatusOK)
+		lines := n.auditLines()
+		if len(lines) != 1 || lines[0]["caller"] != "ops" || lines[0]["address"] == nil {
+			t.Errorf("%s: the log has\n%s", path, n.audit)
+		}
+	}
+}
+
 // While the disk of the audit log hangs, locks are taken and other requests refused.
 func TestLocksDoNotWaitForTheAuditLog(t *testing.T) {
 	synctest.Test(t, testLocksDoNotWaitForTheAuditLog)
