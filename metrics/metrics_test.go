@@ -106,7 +106,8 @@ lockd_oldest_intent_seconds{group="1"} 1.5
 # HELP lockd_transactions_in_flight Transactions of this home group that are pending, or committed but unfinished. Leader only.
 # TYPE lockd_transactions_in_flight gauge
 lockd_transactions_in_flight{group="1"} 2
-# HELP lockd_transactions_total Transaction rounds decided while this node led their home group, by outcome: committed, aborted or restarted. A restart begins a new round.
+# HELP lockd_transactions_total Transaction rounds decided while this node led their home group, by outcome: ` +
+		`committed, aborted or restarted. A restart begins a new round.
 # TYPE lockd_transactions_total counter
 lockd_transactions_total{group="1",outcome="aborted"} 1
 lockd_transactions_total{group="1",outcome="committed"} 5
@@ -124,7 +125,8 @@ lockd_transactions_total{group="2",outcome="restarted"} 0
 // The owner of a namespace sees its metrics alone, and sums still include all namespaces.
 func TestOnlyNamedNamespacesHaveALabel(t *testing.T) {
 	want := `
-# HELP lockd_releases_total Locks given up while this node led their group, by reason: released, expired or forced (taken away).
+# HELP lockd_releases_total Locks given up while this node led their group, by reason: ` +
+		`released, expired or forced (taken away).
 # TYPE lockd_releases_total counter
 lockd_releases_total{namespace="",reason="expired"} 0
 lockd_releases_total{namespace="",reason="forced"} 0
@@ -177,7 +179,9 @@ func TestRouteCountsByStatus(t *testing.T) {
 		route.ObserveRequest(status, time.Millisecond)
 	}
 	want := `
-# HELP lockd_http_requests_total REST requests served, by route, method and status code. Consul requests have routes such as /v1/kv/{key}. A batch is one request with status 200, even if its operations fail.
+# HELP lockd_http_requests_total REST requests served, by route, method and status code. ` +
+		`Consul requests have routes such as /v1/kv/{key}. ` +
+		`A batch is one request with status 200, even if its operations fail.
 # TYPE lockd_http_requests_total counter
 lockd_http_requests_total{code="0",method="GET",route="/x"} 2
 lockd_http_requests_total{code="200",method="GET",route="/x"} 2

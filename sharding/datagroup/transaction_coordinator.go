@@ -154,7 +154,8 @@ func (c *coordinator) startRound(id lease.TransactionID, p roundPlan) {
 		return
 	}
 	d := c.addAttempt(t, p)
-	if d.round == roundAtOnce && slices.ContainsFunc(d.participants, func(p *participantNamespace) bool { return p.inHomeGroup && !p.hasVoted() }) {
+	isBlockedAtHome := func(p *participantNamespace) bool { return p.inHomeGroup && !p.hasVoted() }
+	if d.round == roundAtOnce && slices.ContainsFunc(d.participants, isBlockedAtHome) {
 		d.round = roundWalk // a lock of this group is blocked already
 	}
 	d.advanceRound(c.leader.now)
