@@ -134,6 +134,9 @@ func TestGoodHistories(t *testing.T) {
 		"a grant that expired while a node looked for it": {
 			on(0, 1500, Operation{Kind: KindAcquire, Outcome: OutcomeNotDone, Owner: "a", IsOneShot: true, TTL: time.Second}),
 			event(100, EventAcquired, "a", 1), event(1200, EventExpired, "a", 1)},
+		"the same, beside another client's lost acquire that has no owner and a later expiry": {
+			on(0, 1500, Operation{Kind: KindAcquire, Outcome: OutcomeNotDone, Owner: "a", IsOneShot: true}),
+			lost(50, ""), event(100, EventAcquired, "a", 1), event(1020, EventExpired, "a", 1)},
 		"a grant with an idempotency key that is force-released before the answer": {
 			key("k", on(0, 50, Operation{Kind: KindAcquire, Outcome: OutcomeLeaseGone, Owner: "a", IsOneShot: true, TTL: time.Second})),
 			event(20, EventAcquired, "a", 1), event(30, EventForced, "a", 1), force(10, 40, OutcomeDone, 1)},

@@ -170,7 +170,9 @@ func (f *lockHistory) findPossibleAcquires(g *knownGrant) error {
 			denied = append(denied, *op)
 		}
 	}
-	if len(g.possibleAcquires) > 0 { // of the others, only a later grant to the lease is a sign of this one
+	// A lost acquire without a lease or an owner fits every grant, so it rules out no other acquire.
+	if slices.ContainsFunc(g.possibleAcquires, g.isTracedTo) {
+		// Of the others, only a later grant to the lease is a sign of this one.
 		retried = slices.DeleteFunc(retried, func(op Operation) bool { return op.Token <= g.token || op.Lease != g.lease })
 	}
 	if !g.isAnswered() && (!g.wasReported(EventAcquired) || g.wasReported(EventReleased) || g.wasReported(EventExpired) || g.wasReported(EventForced)) {
@@ -202,6 +204,11 @@ func (g *knownGrant) wasReported(e EventType) bool {
 // isAnswerOf reports whether an acquire was answered with this grant.
 func (g *knownGrant) isAnswerOf(acquire Operation) bool {
 	return acquire.Outcome == OutcomeGranted && acquire.Token == g.token
+}
+
+// isTracedTo reports whether the response, the lease or the owner of an acquire connects it with this grant.
+func (g *knownGrant) isTracedTo(acquire Operation) bool {
+	return g.isAnswerOf(acquire) || acquire.Lease != "" && acquire.Lease == g.lease || acquire.Owner == g.owner
 }
 
 // endedElsewhere reports whether an operation was told that its lease has ended, and the lease may have its home in
