@@ -3161,7 +3161,7 @@ class _Grant:
         self._lose_if_expired(now)  # an answer that came too late does not bring the lock back
         code, lost = result.get("code"), result.get("lost")
         if code == "lease_not_found":
-            self._lose("it was taken away, or its lease has expired")
+            self._lose("it was taken away, or released by another process")
             self._valid_until = 0
         elif code:
             return LockdError("the answer to the keepalive is " + code)

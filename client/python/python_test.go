@@ -275,7 +275,7 @@ except KeyError as e:
 func TestLockIsLostWhileWorking(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	const reason = "jobs/nightly, jobs/other: it was taken away, or its lease has expired"
+	const reason = "jobs/nightly, jobs/other: it was taken away, or released by another process"
 	for last, want := range map[string]string{"pass": "exit: " + reason, "raise KeyError(7)": "exit with KeyError(7)"} {
 		p := n.start(t, fmt.Sprintf(worker, last))
 		p.want("works")

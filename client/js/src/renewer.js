@@ -307,7 +307,7 @@ function applyResult(grant, node, sentAt, result) {
   grant.isFailing = false;
   grant.lease = result.lease || grant.lease;
   if (result.code === "lease_not_found") {
-    grant.lose("it was taken away, or its lease has expired", true);
+    grant.lose("it was taken away, or released by another process", true);
   } else if (result.code) {
     grant.failures.add(new Failure(node, 200, { code: result.code }));
     grant.isFailing = true;
