@@ -53,6 +53,7 @@ type Group struct {
 	id         GroupID
 	node       *Node
 	replica    *Replica
+	startedAt  time.Duration
 	wakeSignal chan struct{}
 	loopEnded  chan struct{}
 	// sendBuffer is reused by each turn.
@@ -91,7 +92,7 @@ type GroupMetrics struct {
 
 func newGroup(n *Node, r *Replica) *Group {
 	g := &Group{
-		id: r.group, node: n, replica: r,
+		id: r.group, node: n, replica: r, startedAt: n.Now(),
 		observeApply: func(time.Duration) {},
 		wakeSignal:   make(chan struct{}, 1), loopEnded: make(chan struct{}), statusWatchers: make(map[*func()]struct{}),
 		postedReports: make(map[peerReport]struct{}),
@@ -169,10 +170,13 @@ func (g *Group) AppliedIndex() uint64 { return g.publishedIndexes.applied.Load()
 func (g *Group) CommitIndex() uint64 { return g.publishedIndexes.commit.Load() }
 
 // SinceLastContact returns for how long this replica has not heard from a leader, or, if
-// it leads, from a quorum.
+// it leads, from a quorum. Before its first contact, that is the age of the node.
 func (g *Group) SinceLastContact() time.Duration {
 	return g.node.Now() - time.Duration(g.lastContact.Load())
 }
+
+// Uptime returns for how long this replica has been running in this process.
+func (g *Group) Uptime() time.Duration { return g.node.Now() - g.startedAt }
 
 // RefusedMessages returns the number of invalid raft messages that this replica has
 // refused since the process started.

@@ -118,7 +118,7 @@ const (
 // leaderlessAdvice returns what an operator can do for a group of which this node has known no
 // leader for a long time, or "".
 func (n *Node) leaderlessAdvice(g *consensus.Group) string {
-	st, since := g.Status(), g.SinceLastContact()
+	st, since := g.Status(), min(g.SinceLastContact(), g.Uptime())
 	if n.knownLeader(st) != 0 || since < leaderlessPatience || !routing.IsMember(n.core.Self, st) {
 		return ""
 	}

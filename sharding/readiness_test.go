@@ -66,3 +66,29 @@ func testRemovedReplicaDoesNotDelayReadiness(t *testing.T) {
 		t.Errorf("advice for a group that has removed the node: %s", advice)
 	}
 }
+
+// A new replica has never heard from a leader. Its group gets a whole leaderlessPatience, however old the process is.
+func TestNewReplicaGetsTimeToFindALeader(t *testing.T) {
+	inBubble(t, testNewReplicaGetsTimeToFindALeader)
+}
+
+func testNewReplicaGetsTimeToFindALeader(t *testing.T) {
+	nodes := startConfigured(t, 3, func(*Config) {})
+	n := nodes[0]
+	time.Sleep(leaderlessPatience + time.Second)
+
+	const unknownToOthers = 99
+	voters := []consensus.NodeID{n.core.Self, nodes[1].core.Self, nodes[2].core.Self}
+	g, err := n.raftNode.StartReplica(unknownToOthers, consensus.NewReplicaID(n.core.Self, 0), voters,
+		n.core.NewSystemMachine())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if advice := n.leaderlessAdvice(g); advice != "" {
+		t.Errorf("advice for a replica that has just started: %s", advice)
+	}
+	time.Sleep(leaderlessPatience)
+	if n.leaderlessAdvice(g) == "" {
+		t.Error("no advice for a replica that has found no leader")
+	}
+}
