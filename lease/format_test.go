@@ -69,6 +69,7 @@ func writeFormat(t *testing.T) {
 		return
 	}
 	s := furnish(t)
+	var place uint64
 	for _, line := range []string{
 		"cancel jobs/x b attempt=1/1",
 		"open jobs/closed index=1",
@@ -174,6 +175,16 @@ func writeFormat(t *testing.T) {
 		// A waiter whose lease is ended by force.
 		"acquire jobs/r1 f1 oneshot wait=9s attempt=1/106 key=k87",
 		"end f1 forced reason=dead",
+		// A request that returns to its place, ahead of a later one.
+		"acquire jobs/h h1 oneshot",
+		"acquire jobs/h h2 oneshot wait=9s attempt=1/108 key=k88",
+		"acquire jobs/h h3 oneshot wait=9s attempt=1/109",
+		"cancel jobs/h h2 attempt=1/108",
+		"acquire jobs/h h4 oneshot wait=9s attempt=1/110 key=k88 place=",
+		// Early rounds: committed, without one vote, and void.
+		"acquire jobs/o1,far/o1 o1 oneshot early=e1 locks=far/o1:7 attempt=1/112 key=k89",
+		"acquire jobs/o2,far/o2,near/o2 o2 oneshot early=e2 locks=far/o2:8 attempt=1/113",
+		"acquire jobs/o3,far/o3 o3 oneshot early=e3 locks=far/o3:9 attempt=1/114 term=2",
 		"activate 101 coming chunks=2",
 		"purge 100 leaving",
 		// A complete staged range, and a frozen one.
@@ -191,7 +202,14 @@ func writeFormat(t *testing.T) {
 		if line == "forget-lane p3" {
 			line += fmt.Sprint(" index=", s.state.Counter())
 		}
+		if strings.HasSuffix(line, " place=") {
+			place = s.state.lastArrivalNumber - 1
+			line += fmt.Sprint(place)
+		}
 		s.command(line)
+	}
+	if s.state.queuedRequest(place) == nil {
+		t.Fatal("want a request that has returned to its place")
 	}
 	withJWT := s.build(parseCall(t, "create j1"))
 	withJWT.GetCreateLease().New.MadeWithJwt = true
