@@ -20,7 +20,7 @@ import (
 const holderTTL = 10 * time.Second
 
 // heldLocks are the locks that the programs hold in each namespace.
-var heldLocks = []string{"python", "asyncio", "javascript", "run", "multilock"}
+var heldLocks = []string{"python", "asyncio", "javascript", "run", "multilock", "python-multilock"}
 
 // The clients of the last release keep their locks while its nodes are upgraded under load. They have deadlines,
 // so this test needs a quiet machine, and does not run beside the others.
@@ -66,7 +66,7 @@ func (c *cluster) awaitRenewals() {
 	began := time.Now()
 	for _, namespace := range namespaces {
 		for _, lock := range heldLocks {
-			if lock == "multilock" && namespace != namespaces[0] {
+			if strings.HasSuffix(lock, "multilock") && namespace != namespaces[0] {
 				continue // it has one lease, whose renewals only its home group sees
 			}
 			proc.Eventually(c.t, patience, namespace+"/"+lock+" has been renewed for a whole TTL", func() bool {

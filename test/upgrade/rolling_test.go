@@ -3,19 +3,13 @@
 package upgrade
 
 import (
-	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"lockd/client"
 	"lockd/internal/testing/proc"
-	"lockd/internal/testing/soak"
 	"lockd/lease"
 )
 
@@ -84,130 +78,5 @@ func (c *cluster) awaitRegistration(n *proc.Node) {
 		return slices.ContainsFunc(objects(status.Body["nodes"]), func(listed object) bool {
 			return listed["name"] == n.Name && listed["version"] == status.StringField("version")
 		})
-	})
-}
-
-// load has clients that acquire and release locks at random nodes, and check that no other client has the same lock.
-type load struct {
-	t     *testing.T
-	urls  []string
-	locks [24]loadLock // each in a namespace of its own
-	pairs atomic.Int64 // acquires with their releases
-	stop  func()       // returns when the clients have finished
-
-	goPairs       atomic.Int64 // of Go clients; pairs has those of plain requests
-	servedBatches atomic.Int64
-}
-
-type loadLock struct {
-	holders   atomic.Int32
-	lastToken atomic.Int64
-}
-
-func startLoad(c *cluster) *load {
-	l := &load{t: c.t, urls: c.NodeURLs()}
-	ctx, cancel := context.WithCancel(context.Background())
-	var clients sync.WaitGroup
-	seed := soak.Seed(1)
-	c.t.Logf("seed of the load: %d", seed)
-	for i := range uint64(6) {
-		random := rand.New(rand.NewPCG(seed, i))
-		clients.Go(func() {
-			for ctx.Err() == nil && !l.t.Failed() {
-				l.acquireAndRelease(random)
-				time.Sleep(20 * time.Millisecond) // leaves the processors to the nodes of other tests
-			}
-		})
-	}
-	clients.Go(func() {
-		random := rand.New(rand.NewPCG(seed, 6))
-		for ctx.Err() == nil && !l.t.Failed() {
-			l.runGoProgram(ctx, random)
-		}
-	})
-	l.stop = func() {
-		cancel()
-		clients.Wait()
-	}
-	c.t.Cleanup(l.stop)
-	return l
-}
-
-func (l *load) acquireAndRelease(random *rand.Rand) {
-	i := random.IntN(len(l.locks))
-	path := lockPath(fmt.Sprint("load-", i), "x")
-	acquire := withRandomKey(random, post(path+"/acquire", object{"ttl": "10m", "wait": "1m"}))
-	hasOwnLease := random.IntN(2) == 0
-	if hasOwnLease { // in the namespace default, so that most locks are in another group
-		created, _ := l.send(random, withRandomKey(random, post("/v1/leases", object{"ttl": "10m"})))
-		if created.StatusCode/100 != 2 {
-			l.t.Errorf("create a lease: %+v", created)
-			return
-		}
-		acquire.Body = object{"lease": created.StringField("lease"), "wait": "1m"}
-		if random.IntN(2) == 0 {
-			acquire.IdempotencyKey = ""
-		}
-	}
-	grant, _ := l.send(random, acquire)
-	if grant.StatusCode != 200 {
-		l.t.Errorf("%s: acquire: %+v", path, grant)
-		return
-	}
-	token := grant.NumberField("token")
-	l.checkHolder(i, token)
-	release := post(path+"/release", object{"lease": grant.StringField("lease"), "token": token})
-	if hasOwnLease {
-		release = remove("/v1/leases/" + grant.StringField("lease"))
-	}
-	response, wasRetried := l.send(random, withRandomKey(random, release))
-	if isReleased := response.StatusCode == 200 || wasRetried && response.StatusCode == 404; !isReleased {
-		l.t.Errorf("%s: release of token %d: %+v", path, token, response)
-	}
-	l.pairs.Add(1)
-}
-
-// checkHolder is what a client does while it holds the lock with an index.
-func (l *load) checkHolder(i int, token int64) {
-	lock := &l.locks[i]
-	if lock.holders.Add(1) != 1 {
-		l.t.Errorf("load-%d/x has two holders", i)
-	}
-	if last := lock.lastToken.Swap(token); token <= last {
-		l.t.Errorf("load-%d/x: token %d after %d", i, token, last)
-	}
-	time.Sleep(time.Millisecond) // gives a second holder the time to show
-	lock.holders.Add(-1)
-}
-
-func withRandomKey(random *rand.Rand, r client.Request) client.Request {
-	r.IdempotencyKey = fmt.Sprint("load-", random.Uint64())
-	return r
-}
-
-func (l *load) send(random *rand.Rand, r client.Request) (response proc.Response, wasRetried bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	return sendToAny(ctx, random, l.urls, r)
-}
-
-// sendToAny sends a request to random nodes, until the response allows no retry.
-func sendToAny(ctx context.Context, random *rand.Rand, urls []string, r client.Request,
-) (response proc.Response, wasRetried bool) {
-	for ; ; wasRetried = true {
-		response = proc.SendAs(ctx, "", urls[random.IntN(len(urls))], r)
-		mayRetry := response.Err != nil || response.StatusCode == 503 || response.StatusCode == 504
-		if !mayRetry || ctx.Err() != nil {
-			return response, wasRetried
-		}
-		time.Sleep(20 * time.Millisecond) // similar to Retry-After
-	}
-}
-
-func (l *load) awaitProgress() {
-	l.t.Helper()
-	goal, goGoal := l.pairs.Load()+2*int64(len(l.locks)), l.goPairs.Load()+int64(len(l.locks))
-	proc.Eventually(l.t, patience, "clients continue", func() bool {
-		return l.pairs.Load() > goal && l.goPairs.Load() > goGoal
 	})
 }

@@ -1,4 +1,4 @@
-// Holds locks with the JavaScript client of v0.3.0 until its input ends. Arguments: its module, and namespaces.
+// Holds locks with the JavaScript client of a release until its input ends. Arguments: its module, and namespaces.
 import { once } from "node:events";
 
 const [module, ...namespaces] = process.argv.slice(2);

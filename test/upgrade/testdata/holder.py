@@ -1,4 +1,4 @@
-"""Holds locks with the Python clients of v0.3.0 until its input ends. Arguments: their directory, and namespaces."""
+"""Holds locks with the Python clients of a release until its input ends. Arguments: their directory, namespaces."""
 
 import asyncio
 import contextlib
@@ -16,6 +16,7 @@ async def hold():
         for namespace in sys.argv[2:]:
             locks.enter_context(threads.lock(namespace + "/python"))
             await locks.enter_async_context(tasks.lock(namespace + "/asyncio"))
+        locks.enter_context(threads.lock(*(namespace + "/python-multilock" for namespace in sys.argv[2:])))
         print("held", flush=True)
         await asyncio.get_running_loop().run_in_executor(None, sys.stdin.read)
 
