@@ -25,8 +25,8 @@ const project = "lockdtest"
 // patience only guards against hanging.
 const patience = 2 * time.Minute
 
-// builtImages has the tags of the images that this process has built. The tests share them, and run one after the
-// other, because docker-compose.yml has fixed ports.
+// builtImages has the tags of the images that this process has built. The tests share them, so a test builds its images
+// before it calls t.Parallel.
 var builtImages = map[string]bool{}
 
 const (
@@ -68,10 +68,16 @@ func startCluster(t *testing.T) []string {
 	return urls
 }
 
+// docker-compose.yml has fixed ports, so no other parallel test may start it.
 func TestComposeClusterSurvivesALeader(t *testing.T) {
+	buildLockdImage(t)
+	buildPrometheusImage(t)
+	t.Parallel()
 	urls := startCluster(t)
 	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
-		return strings.Count(run(t, "docker", "ps", "--filter", "health=healthy", "--format", "{{.Names}}"), project) == 3
+		healthy := run(t, "docker", "ps", "--quiet", "--filter", "health=healthy",
+			"--filter", "label=com.docker.compose.project="+project)
+		return len(strings.Fields(healthy)) == 3
 	})
 
 	const acquire = "/v1/namespaces/jobs/locks/deploy/acquire"

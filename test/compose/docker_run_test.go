@@ -12,6 +12,7 @@ import (
 
 func TestSingleContainerIsReachable(t *testing.T) {
 	buildLockdImage(t)
+	t.Parallel()
 	const name = project + "-single"
 	addr := proc.FreeAddress(t)
 	// The Dockerfile's first stage needs a registry, so buildLockdImage takes the place of docker build.

@@ -19,6 +19,7 @@ func TestLoginBackupAndRestoreInTheImage(t *testing.T) {
 	const name = project + "-image"
 	issuer := testissuer.NewTLS(t)
 	buildLockdImageWithCA(t, name, issuer.CA())
+	t.Parallel()
 	t.Cleanup(func() { run(t, "docker", "rmi", name) })
 	listen := proc.FreeAddress(t)
 	t.Cleanup(func() {

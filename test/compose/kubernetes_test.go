@@ -50,6 +50,8 @@ func TestPodsOfKubernetes(t *testing.T) {
 	deploy, tokens, monitor := blocks[0], blocks[1], blocks[2]
 	replaceVolume, restore, upgradeBesideBrokenPod := blocks[3], blocks[4], blocks[5]
 	awaitTolerance := manual.Blocks(t, "docs/stability.md", "Rolling upgrade")[0]
+	buildLockdImage(t)
+	t.Parallel()
 	k := newKubernetes(t)
 	k.shell(deploy.Text())
 	k.shell("chmod -R a+rX .")
