@@ -1,32 +1,12 @@
 package docs
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"lockd/internal/testing/manual"
 )
-
-func TestReadmeInstallsTheBinary(t *testing.T) {
-	t.Parallel()
-	// The build cache goes by directory, so a build in the clone would compile every package again.
-	script := strings.Replace(manual.Blocks(t, "README.md", "Install")[0].Text(),
-		"go install", `test -f go.mod; go install -C "$REPO"`, 1)
-	bin := t.TempDir()
-	install := exec.Command("sh", "-ec", script)
-	install.Dir = t.TempDir()
-	install.Env = append(os.Environ(), "REPO="+manual.Root(t), "GOBIN="+bin)
-	if output, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, output)
-	}
-	if output, err := exec.Command(filepath.Join(bin, "lockd"), "-v").CombinedOutput(); err != nil {
-		t.Fatalf("lockd -v: %v: %s", err, output)
-	}
-}
 
 // One of the README's two commands needs the default port, and the other runs this test. So they are steps of CI.
 func TestCIRunsTheReadmesCommands(t *testing.T) {

@@ -51,7 +51,8 @@ git --git-dir=remote/lockd.git --work-tree="$checkout" commit -q -m lockd
 // isolateGo gives the go command an empty module cache, which it can fill only from the real one and from git.
 const isolateGo = `
 cache=$(go env GOMODCACHE)
-export GOPROXY=file://$cache/cache/download GOSUMDB=off GOMODCACHE=$PWD/modules GOFLAGS='-modcacherw -buildvcs=false'
+export GOPROXY=file://$cache/cache/download GOSUMDB=off GOMODCACHE=$PWD/modules
+export GOFLAGS="$(go env GOFLAGS) -modcacherw -buildvcs=false"
 `
 
 // Both ways to install the client give a program that takes a lock, and leave the user's Go version alone.
