@@ -178,7 +178,8 @@ func TestLateResponsesCauseNoBurstOfAppends(t *testing.T) {
 }
 
 func TestReportsDoNotPileUpInTheInbox(t *testing.T) {
-	g := newGroup(nil, newTestNet(t, 1).nodes[1].r)
+	n := &Node{cfg: Config{Now: func() time.Duration { return 0 }}}
+	g := newGroup(n, newTestNet(t, 1).nodes[1].r)
 	for range 2 {
 		for i := range 100 {
 			g.postReport(peerReport{reportUnreachable, NodeID(i % 2)}, func(time.Duration) {})

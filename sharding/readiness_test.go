@@ -73,14 +73,12 @@ func TestNewReplicaGetsTimeToFindALeader(t *testing.T) {
 }
 
 func testNewReplicaGetsTimeToFindALeader(t *testing.T) {
-	nodes := startConfigured(t, 3, func(*Config) {})
-	n := nodes[0]
+	n := startConfigured(t, 1, func(*Config) {})[0]
 	time.Sleep(leaderlessPatience + time.Second)
 
-	const unknownToOthers = 99
-	voters := []consensus.NodeID{n.core.Self, nodes[1].core.Self, nodes[2].core.Self}
-	g, err := n.raftNode.StartReplica(unknownToOthers, consensus.NewReplicaID(n.core.Self, 0), voters,
-		n.core.NewSystemMachine())
+	const group = 99
+	voters := []consensus.NodeID{n.core.Self, n.core.Self + 1} // the second one does not exist
+	g, err := n.raftNode.StartReplica(group, consensus.NewReplicaID(n.core.Self, 0), voters, n.core.NewSystemMachine())
 	if err != nil {
 		t.Fatal(err)
 	}
