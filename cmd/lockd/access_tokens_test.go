@@ -127,11 +127,18 @@ func TestRecoverShowsTheIDOfItsToken(t *testing.T) {
 	stdout, stderr := mustRunAccess(t, "recover")
 	token := readAdminToken(t, dir)
 	id := string(access.FindTokenID(token))
-	if !strings.Contains(stderr, `"lockd access revoke `+id+`"`) || strings.Contains(stderr, token) {
+	if !strings.Contains(stderr, "token "+id+"; earlier admin tokens stay valid") || strings.Contains(stderr, token) {
 		t.Errorf("stderr must have the id %s, and not the token: %s", id, stderr)
 	}
 	if !strings.Contains(stdout, "admin.token has a new admin token, until ") || strings.Contains(stdout, id) {
 		t.Errorf("stdout has changed for scripts: %s", stdout)
+	}
+
+	const hint = "LOCKD_DATA_DIR"
+	t.Setenv("LOCKD_DATA_DIR", t.TempDir())
+	_, elsewhere := mustRunAccess(t, "recover", "--data-dir", dir)
+	if strings.Contains(stderr, hint) || !strings.Contains(elsewhere, hint) {
+		t.Errorf("want %s only if commands would miss the token:\n%s\n%s", hint, stderr, elsewhere)
 	}
 }
 

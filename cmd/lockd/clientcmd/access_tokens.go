@@ -90,9 +90,13 @@ func (c *accessCall) recoverAdminToken(ctx context.Context) error {
 		return err
 	}
 	// The id comes first, because the token exists even if it cannot be stored.
-	fmt.Fprintf(c.Stderr, "created token %s; \"lockd access revoke %[1]s\" revokes it\n", t.ID)
+	fmt.Fprintf(c.Stderr, "created token %s; earlier admin tokens stay valid: "+
+		"find a lost one with \"lockd access list\", and revoke it\n", t.ID)
 	if err := datadir.WriteAdminToken(c.dataDir, t.Token); err != nil {
 		return err
+	}
+	if c.dataDir != findDataDir() {
+		fmt.Fprintln(c.Stderr, "other commands use the new token only if LOCKD_DATA_DIR names its directory")
 	}
 	_, err := fmt.Fprintf(c.Stdout, "%s has a new admin token, until %s\n", filepath.Join(c.dataDir, datadir.AdminToken), t.ExpiresAt.Format(expiryFormat))
 	return err
