@@ -119,10 +119,9 @@ test_files() { grep -rlE --include='*_test.go' "$1" . | grep -v '^\./test/'; }
 packages_of() { xargs dirname | sort -u; }
 tests_of() { printf '^(%s)$' "$(xargs grep -hoP '^func \KTest\w+' | paste -sd '|')"; }
 
-# Concurrent tests that take too long under the race detector for .ci/run, and their packages.
-# shellcheck disable=SC2034 # the scripts that source this file use them
-long_race_tests='^Test(LeaseBehavesTheSameInEveryGroup|CertificatesAreRenewedUnderLoad)$' \
-  long_race_packages=(./internal/testing/virtual ./sharding)
+# A concurrent test of sharding that takes too long under the race detector for .ci/run.
+# shellcheck disable=SC2034 # the scripts that source this file use it
+long_race_test='^TestCertificatesAreRenewedUnderLoad$'
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
 #
