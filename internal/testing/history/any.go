@@ -33,7 +33,7 @@ func (b *indexedHistory) checkAlternatives() error {
 			}
 		}
 		for _, g := range shown {
-			if first, seen := firstSightings[g]; !seen {
+			if first, seen := firstSightings[g]; !seen || g.key != "" && b.wasKeyForgotten(first, op) {
 				firstSightings[g] = op
 			} else if first.Lock != op.Lock {
 				return &Violation{Namespace: op.Namespace, Lock: op.Lock, Rule: "R40",

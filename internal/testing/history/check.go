@@ -77,13 +77,21 @@ func (b *indexedHistory) checkKeys() error {
 		if op.IdempotencyKey == "" || op.Kind != KindAcquire || op.Outcome != OutcomeGranted {
 			continue
 		}
-		if first, again := granted[keyedRequestOf(op)]; again && first.Token != op.Token {
+		first, again := granted[keyedRequestOf(op)]
+		if again && first.Token != op.Token && !b.wasKeyForgotten(first, op) {
 			return &Violation{Namespace: op.Namespace, Lock: op.Lock, Rule: "R8",
 				Description: "one request was granted twice", Operations: []Operation{first, op}}
 		}
 		granted[keyedRequestOf(op)] = op
 	}
 	return nil
+}
+
+// wasKeyForgotten reports whether the key of a granted acquire was lost before its retry returned.
+func (b *indexedHistory) wasKeyForgotten(first, retry Operation) bool {
+	return first.IsOneShot && slices.ContainsFunc(b.leaseLifetime(first.Lease).operations, func(op Operation) bool {
+		return op.ForgetsKey && op.CalledAt <= retry.ReturnedAt
+	})
 }
 
 // explainFailure returns a Violation with the first operations that the longest possible

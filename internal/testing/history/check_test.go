@@ -88,6 +88,18 @@ func withdrawal(call, ret int64) Operation {
 	return on(call, ret, Operation{Kind: KindWithdraw, Outcome: OutcomeDone, IdempotencyKey: "k", IsOneShot: true})
 }
 
+// reset is the loss of a lease's home group.
+func reset(at int64, lease string) Operation {
+	return during(at, at, Operation{Kind: KindRevoke, Outcome: OutcomeUnknown, Lease: lease, ForgetsKey: true})
+}
+
+// grantedAgainAround grants one key to the lease "a", and from 40 ms on to "b".
+func grantedAgainAround(op Operation) []Operation {
+	return []Operation{
+		key("k", got(0, 10, "a", 1)), release(20, 30, "a", 1, OutcomeReleased), op, key("k", got(40, 50, "b", 2)),
+	}
+}
+
 // leaseThatEnds creates the lease "a" in a namespace and revokes it. Its wait for jobs/one is told so, but a later
 // read shows it as the holder.
 func leaseThatEnds(home string) []Operation {
@@ -102,6 +114,7 @@ func leaseThatEnds(home string) []Operation {
 func TestGoodHistories(t *testing.T) {
 	for name, ops := range map[string][]Operation{
 		"one after the other": {got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), got(40, 50, "b", 2)},
+		"a retry is granted again after a reset has lost its key": grantedAgainAround(reset(35, "a")),
 		"a lock that has expired is released by force": {
 			got(0, 10, "a", 1), force(2000, 2010, OutcomeDone)},
 		"a grant whose answer was lost is taken back, and made once more": {
@@ -236,6 +249,8 @@ func TestBadHistories(t *testing.T) {
 		{"force-release skips a holder", "S6", []Operation{in(got(0, 10, "a", 1), ModeShared, 0, 0), in(got(0, 10, "b", 2), ModeShared, 0, 0), force(20, 30, OutcomeDone, 1)}},
 		{"force-release of a released grant", "S6", []Operation{got(0, 10, "a", 1), release(20, 30, "a", 1, OutcomeReleased), force(40, 50, OutcomeDone, 1)}},
 		{"two grants with one idempotency key", "R8", []Operation{key("k", got(0, 10, "a", 1)), release(20, 30, "a", 1, OutcomeReleased), key("k", got(40, 50, "b", 2))}},
+		{"the same, before a reset has lost the key", "R8", grantedAgainAround(reset(60, "a"))},
+		{"the same, after a reset has lost another key", "R8", grantedAgainAround(reset(35, "c"))},
 		{"an ended lease holds a lock at its home", "S6", leaseThatEnds("jobs")},
 		{"a delivered grant with a key is taken back", "S3", []Operation{
 			key("k", lost(0, "a")), key("k", got(20, 30, "a", 1)), event(50, EventReleased, "a", 1)}},

@@ -131,6 +131,9 @@ type Operation struct {
 	IsOneShot      bool          `json:"one_shot,omitempty"` // the acquire creates its lease
 	MayWait        bool          `json:"waits,omitempty"`    // the request may wait in the queue, or reserve the lock
 	IdempotencyKey string        `json:"key,omitempty"`      // unique for one client
+	// ForgetsKey marks a revocation that stands for the reset of the lease's home group (R26). The key of the request
+	// that created the lease is lost too, so its retry counts as a new request.
+	ForgetsKey bool `json:"forgets_key,omitempty"`
 	// IsBatched marks an acquire or a release in a batch. It stands for all sends of the batch: it is called with the
 	// first one, and returns with its final result. It takes effect at most once, and nobody takes its grant back
 	// (R31). An acquire with OutcomeNotHolder was granted, and the grant has ended. Its Owner and its lock identify it.

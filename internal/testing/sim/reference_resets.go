@@ -41,7 +41,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	w.forgetReleases(lost)
 	for _, id := range w.sim.sortedLeases() {
 		if lost.OwnsHash(id.HomeHash()) {
-			w.noteLostLease(id)
+			w.noteLostLease(id, true)
 		}
 	}
 }
@@ -99,13 +99,14 @@ func (w *referenceModel) forgetLock(l *lockHistory) {
 	l.queue = nil
 }
 
-func (w *referenceModel) noteLostLease(id lease.ID) {
+// noteLostLease ends a lease. A lost home group takes along the key of the request that created the lease.
+func (w *referenceModel) noteLostLease(id lease.ID, isHomeLost bool) {
 	if l := w.leaseLifetime(id); l.endedAt == 0 {
 		l.endedAt = w.sim.now
 	}
 	w.sim.world.History.RecordOperation(history.Operation{
 		Client: -1, Kind: history.KindRevoke, Outcome: history.OutcomeUnknown, Lease: id.String(),
-		CalledAt: int64(w.sim.now), ReturnedAt: history.NeverReturned,
+		CalledAt: int64(w.sim.now), ReturnedAt: history.NeverReturned, ForgetsKey: isHomeLost,
 	})
 }
 
@@ -114,7 +115,7 @@ func (w *referenceModel) followLosses(cmd *leasepb.Command, o *lease.Outcome) {
 	for _, c := range o.Timers {
 		if cmd.GetEndLostLeases() != nil && c.Stop && c.ID.Kind == lease.TimerLease {
 			w.sim.eventCounts["leases ended by a reset"]++
-			w.noteLostLease(c.ID.Lease)
+			w.noteLostLease(c.ID.Lease, false)
 		}
 	}
 	for i := range o.Events {
