@@ -115,8 +115,8 @@ type lease struct {
 	// locks (R11). For a remote lease, they are the namespaces of this group in which it
 	// was granted locks.
 	remoteNamespaces namespaceList
-	// pendingTransactions are the numbers of the lease's undecided transactions. The
-	// slice is never changed in place.
+	// pendingTransactions are the numbers of the lease's undecided transactions. They are sorted, because a snapshot
+	// does not store the order in which they began. The slice is never changed in place.
 	pendingTransactions []uint64
 	// lostLocks are the locks that were taken from the lease by force, until it gets them
 	// again. The slice is never changed in place.

@@ -130,6 +130,7 @@ func (c *stateChecker) checkLease(l *lease) {
 		c.require(!s.OwnsHash(l.id.HomeHash()), "remote lease %v has its home in this group", l.id)
 		return
 	}
+	c.require(slices.IsSorted(l.pendingTransactions), "the transactions of lease %v are not in order", l.id)
 	for _, number := range l.pendingTransactions {
 		t := s.transaction(l.transactionID(number))
 		c.require(t != nil && t.isPending() && t.lease == l.id, "transaction %d of lease %v is not pending", number, l.id)

@@ -202,7 +202,8 @@ func (s *State) addPendingTransaction(l *lease, t *transaction, number uint64) {
 	t.number = number
 	s.derived.recordBytes += t.sizeBytes()
 	s.transactions.Set(t)
-	l.pendingTransactions = append(slices.Clone(l.pendingTransactions), t.number)
+	at, _ := slices.BinarySearch(l.pendingTransactions, number)
+	l.pendingTransactions = slices.Insert(slices.Clone(l.pendingTransactions), at, number)
 	s.outcome.TransactionsToCoordinate = append(s.outcome.TransactionsToCoordinate, t.id())
 }
 
