@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -182,6 +183,11 @@ func runRandomScript(t *testing.T, seed uint64, with scriptExtras) (ok bool) {
 		}
 		if with.earlyRounds && r.IntN(3) == 0 {
 			line = randomEarlyCommand(r, s, lockText(), wait+key)
+		}
+		// No node gives one number to two requests. Scripts do, but never to a remote lease and a local one: the second
+		// request would count as a retry, and act for a lease whose home is elsewhere.
+		if slices.Contains(strings.Fields(line), "f") || slices.Contains(strings.Fields(line), "g") {
+			line = strings.Replace(line, "attempt=2/", "attempt=3/", 1)
 		}
 		s.command(line)
 		for range 50 {
