@@ -132,8 +132,9 @@ func (k groupKind) possibleIn(t *testing.T, v version, logs []recording.Log) (ke
 			switch cmd := k.decode(t, e).(type) {
 			case *leasepb.Command:
 				format = max(format, cmd.Format)
-				if cmd.GetImport() != nil && format != uint64(v.format) {
-					continue // it carries a snapshot of another format
+				carriesSnapshot := cmd.GetImport() != nil || cmd.GetCopyRecords() != nil
+				if carriesSnapshot && format != uint64(v.format) {
+					continue // the snapshot has another format
 				}
 				if d := cmd.GetDropRemoteLease(); v.format <= format2.format && d.GetLockDelayMs() > 0 && !d.Expired {
 					continue // only an expiry had a lock-delay
