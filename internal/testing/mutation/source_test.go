@@ -47,13 +47,18 @@ func TestNamedKillersExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The soak runs only the default suites, so a killer in another one would not count.
+	suites, err := chooseSuites(defaultSuites)
+	if err != nil {
+		t.Fatal(err)
+	}
 	tests := make(map[string][]string)
-	for _, s := range testSuites {
+	for _, s := range suites {
 		tests[s.name] = testsOfPackage(t, os.DirFS(filepath.Join(dir, s.dir)))
 	}
 	for _, m := range mutants {
 		if m.killer != (namedTest{}) && !slices.Contains(tests[m.killer.suite], m.killer.name) {
-			t.Errorf("mutant %s: suite %s has no test %q", m.name, m.killer.suite, m.killer.name)
+			t.Errorf("mutant %s: %s is no default suite, or has no test %q", m.name, m.killer.suite, m.killer.name)
 		}
 	}
 }
