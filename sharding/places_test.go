@@ -12,11 +12,15 @@ import (
 
 // R43: a caller whose wait has run out returns ahead of a later one, both at the leader and at a follower.
 func TestR43CallerKeepsItsPlaceAtEveryNode(t *testing.T) {
-	inBubble(t, testCallerKeepsItsPlaceAtEveryNode)
+	// Among three nodes, the leadership can move away from each caller in turn. A single node always leads.
+	for _, count := range []int{1, 3} {
+		runInBubble(t, fmt.Sprint(count, " nodes"), func(t *testing.T) {
+			testCallerKeepsItsPlace(t, startNodes(t, count))
+		})
+	}
 }
 
-func testCallerKeepsItsPlaceAtEveryNode(t *testing.T) {
-	nodes := startNodes(t, 3)
+func testCallerKeepsItsPlace(t *testing.T, nodes []*Node) {
 	for i, n := range nodes {
 		lock := fmt.Sprint("jobs/", i)
 		blocking := held(t, n, leaseIn(t, n, "jobs"), lock)
