@@ -119,9 +119,10 @@ test_files() { grep -rlE --include='*_test.go' "$1" . | grep -v '^\./test/'; }
 packages_of() { xargs dirname | sort -u; }
 tests_of() { printf '^(%s)$' "$(xargs grep -hoP '^func \KTest\w+' | paste -sd '|')"; }
 
-# A concurrent test of sharding that takes too long under the race detector for .ci/run.
-# shellcheck disable=SC2034 # the scripts that source this file use it
-long_race_test='^TestCertificatesAreRenewedUnderLoad$'
+# These packages, and this test of sharding, take too long under the race detector for .ci/run. The soak has them.
+# shellcheck disable=SC2034 # the scripts that source this file use them
+long_race_packages='bench/load|cmd/lockd|consensus/storage|sharding/datagroup' \
+  long_race_test='^TestCertificatesAreRenewedUnderLoad$'
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
 #

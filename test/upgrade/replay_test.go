@@ -44,7 +44,9 @@ func testReleasesAgree(t *testing.T, tests instrumentedTests) {
 		t.Run("current", func(t *testing.T) { recordCurrent(t, tests.groupKind, path) })
 	}
 	for _, v := range slices.Backward(versions) {
-		if v.format >= tests.firstPlayed {
+		// The previous release alone shows a missing rule for today's changes. TestRecordedLogs covers the older rules.
+		isWanted := v == previous || *runsAll || *recordedName != ""
+		if isWanted && v.format >= tests.firstPlayed {
 			t.Run(v.name, func(t *testing.T) {
 				t.Parallel()
 				testReleaseAgrees(t, tests.groupKind, v, captured)

@@ -102,8 +102,8 @@ func requireRefusedJoin(c *cluster, n *proc.Node) {
 func TestTooOldForRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	for _, v := range versions {
-		wasReleased := v != format2 && v != format3
-		if v == previous || !wasReleased && !*runsAll {
+		isNewestTooOld := v.format == previous.format-1
+		if v == previous || !isNewestTooOld && !*runsAll {
 			continue
 		}
 		t.Run(v.name, func(t *testing.T) {
