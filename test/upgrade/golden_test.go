@@ -64,10 +64,10 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/7.tests.json.gz": "38802833b8058dc69d8bfda65adfce20",
 	"lease/testdata/formats/8.log":                          "45f0ea3ca9a68b38a10018a8ebd0d16b",
 	"lease/testdata/formats/8.snapshot":                     "8d6af0e7be134774ac6eeb497f632401",
-	"lease/testdata/formats/8.tests.json.gz":                "370b7f549e0ad05db51557835d40abce",
+	"lease/testdata/formats/8.tests.json.gz":                "7fe95142f36de8a2449d33aa57266113",
 	"sharding/systemgroup/testdata/formats/8.log":           "5477d7192ccd5b866d7492497e0f43de",
 	"sharding/systemgroup/testdata/formats/8.snapshot":      "1d6d8bd0352fe7f2bad443cee0293e8d",
-	"sharding/systemgroup/testdata/formats/8.tests.json.gz": "093b2488018875a79816bf1fc157a12a",
+	"sharding/systemgroup/testdata/formats/8.tests.json.gz": "88bbee4017b0c95da5f72cc858014f55",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
