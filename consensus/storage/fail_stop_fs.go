@@ -22,9 +22,10 @@ import (
 // to the error.
 //
 // Errors on reportedPaths (the WALs, the snapshots and lockd's own files) are returned,
-// because a caller of the store waits for them. All other files are written by background
-// goroutines of Pebble and by OpenPebble. There a failed operation blocks until the store
-// is closed; these goroutines hold no lock that others need.
+// because a caller of the store waits for them; walFS keeps those of WALs from Pebble.
+// All other files are written by background goroutines of Pebble and by OpenPebble. There
+// a failed operation blocks until the store is closed; these goroutines hold no lock that
+// others need.
 type failStopFS struct {
 	vfs.FS
 	reportedPaths []string // errors on these files and directories are returned at once
@@ -140,9 +141,6 @@ func (s *failStopFS) openForWriting(what, name string, open func() (vfs.File, er
 		}
 		checked := &failStopFile{File: f, failStopFS: s, name: name}
 		s.openFiles.Store(checked, nil)
-		if s.PathBase(s.PathDir(name)) == walDirName {
-			return newWALFile(checked)
-		}
 		return checked, nil
 	})
 }

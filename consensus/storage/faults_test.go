@@ -63,7 +63,7 @@ var workload = []step{
 	{"a record", true, func(s Store) error { return s.SetNodeRecord("name", []byte("n1")) }},
 	snapshotting("a snapshot", 2, GroupWrite{Group: 1}),
 	writing("compaction", true, GroupWrite{Group: 1, CompactTo: 1, CompactToTerm: 1}),
-	writing("a large entry", true, GroupWrite{Group: 2, Entries: []raftpb.Entry{{Index: 2, Term: 1, Data: make([]byte, 300<<10)}}}),
+	writing("a large entry", true, GroupWrite{Group: 2, Entries: []raftpb.Entry{{Index: 2, Term: 1, Data: make([]byte, 600<<10)}}}),
 	snapshotting("an installed snapshot", 40, GroupWrite{Group: 1, HardState: hard(3, 0, 40), InstallSnapshot: true, Entries: entries(41, 3)}),
 	snapshotting("a snapshot with compaction", 41, GroupWrite{Group: 1, HardState: hard(3, 0, 41), CompactTo: 41, CompactToTerm: 3}),
 	{"a dropped group", true, func(s Store) error { return s.DropGroup(2) }},
@@ -71,6 +71,23 @@ var workload = []step{
 	writing("a term after the group was added again", true, GroupWrite{Group: 1, HardState: hard(4, 0, 0)}),
 	snapshotting("its first snapshot", 40, GroupWrite{Group: 1, HardState: hard(4, 0, 40), InstallSnapshot: true, Entries: entries(41, 3)}),
 	writing("the last entries", true, GroupWrite{Group: 1, Entries: entries(42, 3, 3)}, GroupWrite{Group: 3, Entries: entries(1, 3)}),
+}
+
+// The size of Pebble's first memtable decides this, and may change with Pebble.
+func TestWorkloadStartsAWAL(t *testing.T) {
+	var created atomic.Int64
+	s := openPebble(t, beforeEach(vfs.NewMem(), func(_ uint64, op errorfs.Op) error {
+		if (op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpReuseForWrite) && strings.HasSuffix(op.Path, ".log") {
+			created.Add(1)
+		}
+		return nil
+	}))
+	before := created.Load()
+	must(t, new(progress).run(s, workload))
+	if created.Load() == before {
+		t.Error("the workload fits into one WAL, so no test has a fault while Pebble starts the next")
+	}
+	must(t, s.Close())
 }
 
 // statesOf returns the content of a store before the first step and after each step.
@@ -318,13 +335,32 @@ func TestBackgroundErrors(t *testing.T) {
 	for _, tt := range tests[:sampleOf(len(tests))] {
 		t.Run(tt.name, func(t *testing.T) {
 			// synctest fails if a goroutine of the store still runs after Close.
-			synctest.Test(t, func(t *testing.T) { backgroundError(t, tt.kind, tt.file) })
+			synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, tt.kind, tt.file) })
 		})
 	}
 }
 
-// backgroundError makes one operation of a flush fail.
-func backgroundError(t *testing.T, kind errorfs.OpKind, file string) {
+// Pebble starts a new WAL in the middle of a commit. If it saw an error there, the process would crash.
+func TestErrorWhileStartingAWAL(t *testing.T) {
+	tests := []struct {
+		name string
+		kind errorfs.OpKind
+		file string
+	}{
+		{"create", errorfs.OpCreate, ".log"},
+		{"reuse", errorfs.OpReuseForWrite, ".log"},
+		{"stat", errorfs.OpFileStat, ".log"},
+		{"fsync of the directory", errorfs.OpFileSync, dataDir + "/wal"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, tt.kind, tt.file) })
+		})
+	}
+}
+
+// errorUnderLoad fills several memtables, and makes the first operation of this kind on the file fail.
+func errorUnderLoad(t *testing.T, kind errorfs.OpKind, file string) {
 	disk := vfs.NewCrashableMem()
 	var armed atomic.Bool
 	fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -336,10 +372,11 @@ func backgroundError(t *testing.T, kind errorfs.OpKind, file string) {
 	fatal := make(chan error, 10)
 	s, err := OpenPebble(PebbleConfig{FS: fs, Dir: dataDir, OnFatal: func(err error) { fatal <- err }})
 	must(t, err)
+	write(t, s, GroupWrite{Group: 1, Entries: entries(1, 1)})
+	written := uint64(1)
 	armed.Store(true)
 	// 64 MiB fill at least two memtables. The error may occur earlier.
 	data := make([]byte, 1<<20)
-	var written uint64
 	for range 64 {
 		if s.Write([]GroupWrite{{Group: 1, Entries: []raftpb.Entry{{Index: written + 1, Term: 1, Data: data}}}}, true) != nil {
 			break

@@ -82,12 +82,11 @@ type PebbleStore struct {
 	removals uint64 // how often entries were hidden, in any group
 
 	// writeMutex is held during each change of the store. It guards the fields below.
-	writeMutex    sync.Mutex
-	batch         *pebble.Batch
-	commitNumber  uint64                // number of the last commit
-	stagedGroups  map[uint64]GroupState // states after the GroupWrites that are in the batch
-	closed        bool
-	hasStuckLocks bool // a panic in Pebble has left its locks held
+	writeMutex   sync.Mutex
+	batch        *pebble.Batch
+	commitNumber uint64                // number of the last commit
+	stagedGroups map[uint64]GroupState // states after the GroupWrites that are in the batch
+	closed       bool
 }
 
 var _ Store = (*PebbleStore)(nil)
@@ -280,16 +279,7 @@ func (s *PebbleStore) beginCommit() error {
 }
 
 // commitBatch commits the batch. An error is final.
-func (s *PebbleStore) commitBatch(sync bool) (err error) {
-	defer func() {
-		// Pebble panics if it cannot rotate its WAL, and then never releases its commit
-		// lock.
-		if r := recover(); r != nil {
-			s.hasStuckLocks = true
-			s.failStopFS.failPermanently(fmt.Errorf("storage: commit: %v", r))
-			err = s.failStopFS.fatalError()
-		}
-	}()
+func (s *PebbleStore) commitBatch(sync bool) error {
 	options := pebble.NoSync
 	if sync {
 		options = pebble.Sync
@@ -297,7 +287,7 @@ func (s *PebbleStore) commitBatch(sync bool) (err error) {
 	if err := s.db.Apply(s.batch, options); err != nil {
 		return s.failPermanently(fmt.Errorf("commit: %w", err))
 	}
-	// Apply returns nil even after a failed fsync, but calls pebbleLogger.Fatalf first.
+	// Apply returns nil even if the WAL could not be written: walFS keeps such errors from Pebble.
 	if err := s.failStopFS.fatalError(); err != nil || !sync {
 		return err
 	}
@@ -393,8 +383,7 @@ func (s *PebbleStore) SetPeerCommits(commits map[uint64]StoreCommitID) error {
 
 // Close releases the data directory. After a fatal error, Close returns that error, and
 // Pebble's last writes do not reach the disk. When Close returns, no goroutine of the
-// store runs any more. The only exception is a panic in a commit: Pebble then stays open,
-// because its locks are held forever, and the process must exit.
+// store runs any more.
 func (s *PebbleStore) Close() error {
 	s.writeMutex.Lock()
 	defer s.writeMutex.Unlock()
@@ -403,12 +392,9 @@ func (s *PebbleStore) Close() error {
 	}
 	s.closed = true
 	defer s.stopStallWatch()
-	var err error
-	if !s.hasStuckLocks {
-		s.failStopFS.releaseBlocked()
-		err = errors.Join(s.batch.Close(), s.db.Close(), s.lastSyncedFile.Sync(), s.lastSyncedFile.Close(), s.peerCommitsFile.Sync(), s.peerCommitsFile.Close())
-		err = errors.Join(err, s.stopHealthChecks())
-	}
+	s.failStopFS.releaseBlocked()
+	err := errors.Join(s.batch.Close(), s.db.Close(), s.lastSyncedFile.Sync(), s.lastSyncedFile.Close(),
+		s.peerCommitsFile.Sync(), s.peerCommitsFile.Close(), s.stopHealthChecks())
 	// Later errors are only consequences of the first one.
 	if fatal := s.failStopFS.fatalError(); fatal != nil {
 		err = fatal

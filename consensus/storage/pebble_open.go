@@ -246,7 +246,7 @@ func openPebbleDB(cfg PebbleConfig, fs *failStopFS) (*pebble.DB, error) {
 
 func pebbleOptions(cfg PebbleConfig, fs *failStopFS) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          fs,
+		FS:                          walFS{failStopFS: fs, walDir: fs.PathJoin(cfg.Dir, walDirName)},
 		WALDir:                      pebble.MakeStoreRelativePath(fs, walDirName), // relative, so that the data directory can be moved
 		Logger:                      pebbleLogger{cfg.Logger, fs},
 		FormatMajorVersion:          pebbleFormat,

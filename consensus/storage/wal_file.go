@@ -13,17 +13,8 @@ var walStep [walStepBytes]byte
 // it does the old records of a recycled WAL.
 type walFile struct {
 	vfs.File
-	written, size int64
-}
-
-// newWALFile returns a WAL that has the size of f, which may be recycled, and is written
-// from its beginning.
-func newWALFile(f vfs.File) (vfs.File, error) {
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	return &walFile{File: f, size: info.Size()}, nil
+	written int64 // also a recycled file is written from its beginning
+	size    int64
 }
 
 // Write implements io.Writer. It must not run concurrently with itself.
