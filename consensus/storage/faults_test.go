@@ -335,7 +335,7 @@ func TestBackgroundErrors(t *testing.T) {
 	for _, tt := range tests[:sampleOf(len(tests))] {
 		t.Run(tt.name, func(t *testing.T) {
 			// synctest fails if a goroutine of the store still runs after Close.
-			synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, tt.kind, tt.file) })
+			synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, dataDir, tt.kind, tt.file) })
 		})
 	}
 }
@@ -350,17 +350,20 @@ func TestErrorWhileStartingAWAL(t *testing.T) {
 		{"create", errorfs.OpCreate, ".log"},
 		{"reuse", errorfs.OpReuseForWrite, ".log"},
 		{"stat", errorfs.OpFileStat, ".log"},
-		{"fsync of the directory", errorfs.OpFileSync, dataDir + "/wal"},
+		{"fsync of the directory", errorfs.OpFileSync, "/wal"},
 	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, tt.kind, tt.file) })
-		})
+	// For the root, as for ".", Pebble's path of the WALs is not clean.
+	for _, dir := range []string{dataDir, "/"} {
+		for _, tt := range tests {
+			t.Run(tt.name+" in "+dir, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { errorUnderLoad(t, dir, tt.kind, tt.file) })
+			})
+		}
 	}
 }
 
 // errorUnderLoad fills several memtables, and makes the first operation of this kind on the file fail.
-func errorUnderLoad(t *testing.T, kind errorfs.OpKind, file string) {
+func errorUnderLoad(t *testing.T, dir string, kind errorfs.OpKind, file string) {
 	disk := vfs.NewCrashableMem()
 	var armed atomic.Bool
 	fs := errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -370,7 +373,7 @@ func errorUnderLoad(t *testing.T, kind errorfs.OpKind, file string) {
 		return nil
 	}))
 	fatal := make(chan error, 10)
-	s, err := OpenPebble(PebbleConfig{FS: fs, Dir: dataDir, OnFatal: func(err error) { fatal <- err }})
+	s, err := OpenPebble(PebbleConfig{FS: fs, Dir: dir, OnFatal: func(err error) { fatal <- err }})
 	must(t, err)
 	write(t, s, GroupWrite{Group: 1, Entries: entries(1, 1)})
 	written := uint64(1)
@@ -394,10 +397,14 @@ func errorUnderLoad(t *testing.T, kind errorfs.OpKind, file string) {
 	if err := s.Write(nil, true); !errors.Is(err, syscall.EIO) {
 		t.Errorf("a write after it got %v", err)
 	}
+	if _, err := s.NodeRecord("name"); !errors.Is(err, syscall.EIO) {
+		t.Errorf("reading a record, which might not be durable, got %v", err)
+	}
 	if err := s.Close(); !errors.Is(err, syscall.EIO) {
 		t.Errorf("Close got %v", err)
 	}
-	s = openPebble(t, disk.CrashClone(vfs.CrashCloneCfg{}))
+	s, err = OpenPebble(PebbleConfig{FS: disk.CrashClone(vfs.CrashCloneCfg{}), Dir: dir})
+	must(t, err)
 	states, err := s.GroupStates()
 	must(t, err)
 	if last := states[0].LastIndex; last < written {

@@ -50,10 +50,8 @@ type PebbleConfig struct {
 //   - Pebble distinguishes corruption from a torn tail only in WALs that were started in
 //     pebbleFormat. The first WAL of a new store has an older format, so a new store is
 //     closed and opened again (openPebbleDB).
-//   - After a failed fsync of the WAL, DB.Apply calls Logger.Fatalf, and returns nil if
-//     Fatalf returns. If Pebble cannot rotate the WAL, it panics and keeps a lock, so
-//     that even Close blocks. Failed flushes are retried forever (commitBatch,
-//     failStopFS).
+//   - An error while Pebble starts a new WAL crashes the process (walFS).
+//   - Failed flushes are retried forever (failStopFS).
 //   - A commit of an empty batch returns at once, even with Sync, so no batch is empty
 //     (beginCommit).
 //   - A loss at the end of a WAL often looks like a torn tail (lastSyncedFileName).
@@ -339,7 +337,14 @@ func (s *PebbleStore) DropGroup(id uint64) error {
 
 func (s *PebbleStore) NodeRecord(key string) ([]byte, error) {
 	value, err := s.readValue(nodeRecordKey(key))
-	return value, asCorruption(s.dataDir, err)
+	if err != nil {
+		return nil, asCorruption(s.dataDir, err)
+	}
+	// Pebble also shows the value of a commit that has failed.
+	if err := s.failStopFS.fatalError(); err != nil {
+		return nil, err
+	}
+	return value, nil
 }
 
 // readValue returns a copy of the value of a key, nil if there is none.

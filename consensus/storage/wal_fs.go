@@ -31,6 +31,7 @@ func (w walFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCate
 }
 
 func (w walFS) OpenDir(name string) (vfs.File, error) {
+	name = w.PathJoin(name) // cleaned: in the data directory ".", Pebble opens "./wal"
 	f, err := w.failStopFS.OpenDir(name)
 	if err != nil || name != w.walDir {
 		return f, err
