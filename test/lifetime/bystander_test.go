@@ -88,7 +88,7 @@ func (w *world) standBy(ctx context.Context, b *bystander) {
 // keepLock takes a lock, and holds it until it is lost or ctx is cancelled. Each lock has a new name, because a lost
 // one may stay taken for a while.
 func (w *world) keepLock(ctx context.Context, b *bystander) (judged time.Duration) {
-	lock, t := b.namespace+"/bystander-"+rand.Text()[:8], tenure{asked: now(), ttl: b.ttl}
+	lock, t := b.namespace+"/bystander-"+rand.Text()[:8], tenure{asked: now(), ttl: b.ttl, isConsul: b.kind == consulKind}
 	g, err := b.take(w.ctx, []string{lock})
 	if err != nil {
 		w.logf("bystander %s: take %s: %v", b.name(), lock, err)

@@ -15,6 +15,8 @@ const (
 	longTTL = 18 * time.Second
 	// noticeTime is how long the test may take to notice that a client has given up its lock.
 	noticeTime = 2 * time.Second
+	// recoveryTime is how long requests may still fail after an outage, including the pause of Consul's client.
+	recoveryTime = 2 * time.Second
 
 	forever = time.Duration(math.MaxInt64)
 )
@@ -119,24 +121,34 @@ func outagesOf(p position, states []damage) (outages []outage) {
 	return outages
 }
 
+// A tenure is the time from a grant to its loss or release.
+type tenure struct {
+	asked, from, until, ttl time.Duration
+	isConsul                bool
+}
+
 // lastLoss returns the latest time of a loss that the outage explains. A holder that outlives both the outage and the
 // TTL that it had at the start has renewed since.
-func (o outage) lastLoss(ttl time.Duration) time.Duration {
+//
+// Consul's client is different. It renews after half of the TTL, and silently stops for good if it fails for the other
+// half. It notices nothing until its session expires, which takes two TTLs.
+func (t tenure) lastLoss(o outage) time.Duration {
 	if o.until == forever {
 		return forever
 	}
-	return max(o.until, o.from+ttl) + noticeTime
+	mayHaveStopped := t.isConsul && o.until-o.from+recoveryTime >= t.ttl/2
+	if mayHaveStopped {
+		return o.until + 2*t.ttl + noticeTime
+	}
+	return max(o.until, o.from+t.ttl) + noticeTime
 }
-
-// A tenure is the time from a grant to its loss or release.
-type tenure struct{ asked, from, until, ttl time.Duration }
 
 func (t tenure) suffered(o outage) bool { return t.asked <= o.until && o.from <= t.until }
 
 // excuseForLoss judges a tenure that has ended in a loss.
 func (t tenure) excuseForLoss(outages []outage) excuse {
 	for _, o := range outages {
-		if t.suffered(o) && t.until <= o.lastLoss(t.ttl) {
+		if t.suffered(o) && t.until <= t.lastLoss(o) {
 			return o.excuse
 		}
 	}
@@ -150,7 +162,7 @@ func (t tenure) judgedTime(outages []outage) (judged time.Duration) {
 	for _, o := range slices.SortedFunc(slices.Values(outages), byStart) {
 		if t.suffered(o) {
 			judged += max(o.from-next, 0)
-			next = max(next, o.lastLoss(t.ttl))
+			next = max(next, t.lastLoss(o))
 		}
 	}
 	return judged + max(t.until-next, 0)

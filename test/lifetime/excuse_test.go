@@ -82,16 +82,19 @@ func TestExcuseForLoss(t *testing.T) {
 		want   excuse
 		judged time.Duration
 	}{
-		{"before an outage", tenure{0, s, 19 * s, 10 * s}, noExcuse, 18 * s},
-		{"during an outage", tenure{0, s, 21 * s, 10 * s}, noMajority, 19 * s},
-		{"at the end of the TTL", tenure{0, s, 32 * s, 10 * s}, noMajority, 19 * s},
-		{"after a renewal", tenure{0, s, 33 * s, 10 * s}, noExcuse, 20 * s},
-		{"at the end of a longer TTL", tenure{0, s, 40 * s, 18 * s}, noMajority, 19 * s},
-		{"asked during an outage", tenure{22 * s, 25 * s, 30 * s, 10 * s}, noMajority, 0},
-		{"asked after an outage", tenure{24 * s, 25 * s, 30 * s, 10 * s}, noExcuse, 5 * s},
-		{"at the end of a long outage", tenure{40 * s, 40 * s, 82 * s, 10 * s}, noConnection, 10 * s},
-		{"after a long outage", tenure{40 * s, 40 * s, 83 * s, 10 * s}, noExcuse, 11 * s},
-		{"during an outage that lasts", tenure{0, 0, 500 * s, 10 * s}, noMajority, 56 * s},
+		{"before an outage", tenure{0, s, 19 * s, 10 * s, false}, noExcuse, 18 * s},
+		{"during an outage", tenure{0, s, 21 * s, 10 * s, false}, noMajority, 19 * s},
+		{"at the end of the TTL", tenure{0, s, 32 * s, 10 * s, false}, noMajority, 19 * s},
+		{"after a renewal", tenure{0, s, 33 * s, 10 * s, false}, noExcuse, 20 * s},
+		{"at the end of a longer TTL", tenure{0, s, 40 * s, 18 * s, false}, noMajority, 19 * s},
+		{"asked during an outage", tenure{22 * s, 25 * s, 30 * s, 10 * s, false}, noMajority, 0},
+		{"asked after an outage", tenure{24 * s, 25 * s, 30 * s, 10 * s, false}, noExcuse, 5 * s},
+		{"at the end of a long outage", tenure{40 * s, 40 * s, 82 * s, 10 * s, false}, noConnection, 10 * s},
+		{"after a long outage", tenure{40 * s, 40 * s, 83 * s, 10 * s, false}, noExcuse, 11 * s},
+		{"during an outage that lasts", tenure{0, 0, 500 * s, 10 * s, false}, noMajority, 56 * s},
+		{"when Consul's session expires", tenure{0, s, 45 * s, 10 * s, true}, noMajority, 19 * s},
+		{"after Consul's session would have expired", tenure{0, s, 46 * s, 10 * s, true}, noExcuse, 20 * s},
+		{"after an outage that Consul's client rides out", tenure{0, s, 45 * s, 20 * s, true}, noExcuse, 22 * s},
 	} {
 		got, judged := test.tenure.excuseForLoss(outages), test.tenure.judgedTime(outages)
 		if got != test.want || judged != test.judged {
