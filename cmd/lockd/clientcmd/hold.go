@@ -18,8 +18,8 @@ import (
 	"lockd/internal/supervisor"
 )
 
-const holdHelp = `Hold locks, all or none, until standard input ends. A program in any language starts lockd hold as a
-child, with pipes for its input and output. lockd waits, renews the locks, and prints:
+const holdHelp = `Hold locks, all or none, for a program in any language. The program starts lockd hold as a child,
+with pipes for its input and output. lockd waits, renews the locks, and prints:
 
     held TOKENS MILLISECONDS NAMES
 
@@ -31,27 +31,33 @@ fencing token with each write. Any other response, or none, means that the progr
 TOKENS and NAMES are separated by commas. Spaces, commas, "%", "+" and bytes outside ASCII in a name
 are percent-encoded. The last line has one of these words and a reason, and then the output closes:
 
-    released    0    the locks were held until the input ended
+    released    0    the locks were held until the release
     refused     75   others hold a lock; --held-exit changes this status
     superseded  75   a later --latest or greater --rank has replaced the wait; likewise
     lost        124  a lock was or might be lost, or an operator ended the wait
     failed      125  any other error, also if the input ends during the wait
 
-A loss is printed immediately, and any remaining locks are kept until the input ends. A command line
+A loss is printed immediately, and any remaining locks are kept until the release. A command line
 that cannot be parsed prints only to standard error. With --output json, each line is an object:
 
     {"event":"held","tokens":[7],"remaining_ms":29300,"names":["a/b"],"slots":[],"resources":[]}
     {"event":"released","reason":"the input has ended"}
 
-Close the input to release the locks or withdraw the wait, then wait for the exit. A program that
-dies releases its locks too, unless another child has inherited the pipe. Unlike lockd run, lockd
-hold cannot stop such children. It ignores signals while its input is a pipe or socket. At a
-terminal, Ctrl-C releases. It refuses any other input, such as /dev/null or a file.
+To release the locks, write the exact line "lockd:release", and wait for the exit. Closing the input
+also releases them, or withdraws a wait, but only if no forked worker has a copy of the pipe.
+
+If the program exits without a release, the locks stay until the last promised time is over, because
+a child may be finishing the step. If a child has the pipe, they stay for as long as somebody asks
+once in each TTL, as a daemon must. The program is the parent process; on Linux, a wrapper that only
+passes the pipes on, such as sh -c, does not count.
+
+Unlike lockd run, lockd hold stops no processes. It ignores signals while its input is a pipe or
+socket. At a terminal, Ctrl-C releases. It refuses any other input, such as /dev/null or a file.
 
 Each lock costs a process, which suits jobs and leaders, but not each request of a web server.`
 
 func newHoldCommand() *cobra.Command {
-	hold := cli.NewCommand("hold [flags] NAME [NAME...]", "hold a lock for a parent program, until the input ends",
+	hold := cli.NewCommand("hold [flags] NAME [NAME...]", "hold a lock for a parent program",
 		cobra.MinimumNArgs(1), holdCommand)
 	hold.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
 	hold.Long = holdHelp
@@ -70,7 +76,7 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(holdOptions)
 	o.bindFlags(f)
 	f.DurationVar(&o.minHold, "min-hold", 0,
-		"keep the lock for at least this `time` after the grant, even if the input ends sooner; implies --no-wait")
+		"keep the lock for at least this `time` after the grant, even if it is released sooner; implies --no-wait")
 	bindOutputFlag(f, &o.output)
 	return o.run
 }
@@ -86,6 +92,10 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 		return cli.StatusError{Status: exitRunFailed, Err: err}
 	}
 	if err := o.check(line); err != nil {
+		return failToStart(err)
+	}
+	parent, err := watchParent()
+	if err != nil {
 		return failToStart(err)
 	}
 	if isSamePipe(line.Stdout, line.Stderr) { // the program would take a message for a response
@@ -105,7 +115,7 @@ func (o *holdOptions) run(ctx context.Context, line *cli.Call) error {
 	}
 	ctx, stop := handleHoldSignals(ctx)
 	defer stop()
-	h := &holder{options: o, client: c, out: out, report: report}
+	h := &holder{options: o, client: c, parent: parent, out: out, report: report}
 	event := h.hold(ctx, line.Args)
 	if err := c.Close(); err != nil { // it completes the withdrawal of a wait
 		report(err.Error())
@@ -141,11 +151,12 @@ func (o *holdOptions) exitStatus(last holdEvent) int {
 type holder struct {
 	options *holdOptions
 	client  *client.Client
+	parent  *parentWatch
 	out     *holdOutput
 	report  func(string)
 }
 
-// hold returns the event of the last line, once it has no locks left. Cancelling ctx is like the end of the input.
+// hold returns the event of the last line, once it has no locks left. Cancelling ctx ends the wait or the hold.
 func (h *holder) hold(ctx context.Context, names []string) holdEvent {
 	l, err := acquireUnlessInput(ctx, func(ctx context.Context) (*client.Lock, error) {
 		return h.options.lock(ctx, h.client, names, h.report)
@@ -163,20 +174,21 @@ func (h *holder) hold(ctx context.Context, names []string) holdEvent {
 	return h.serve(ctx, l, h.options.grantedNames(l, names))
 }
 
-// serve responds to the input until it ends, and then releases the locks.
+// serve responds to the input until the dialogue is over, and then releases the locks.
 func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) holdEvent {
 	grant, holdUntil := newHeldLine(l, names), time.Now().Add(h.client.Hold)
-	respond := func(questions int) {
+	dialogue := &holdDialogue{ttl: h.options.ttl, hasExited: h.parent.hasExited, respond: func() time.Duration {
 		// Without time left, the lock's context is about to be cancelled, and the response is the loss.
-		if left := l.Remaining(); left > 0 {
+		left := l.Remaining()
+		if left > 0 {
 			grant.RemainingMillis = left.Milliseconds()
-			h.out.respond(grant, questions)
+			h.out.respond(grant)
 		}
-	}
-	respond(1)
+		return left
+	}}
+	dialogue.promise() // the first line
 	ctx, end := context.WithCancelCause(ctx)
-	// A read cannot be interrupted, so this goroutine may end only with the process.
-	go func() { end(readQuestions(os.Stdin, respond)) }()
+	go func() { end(dialogue.run(os.Stdin)) }() // after a signal at a terminal, it ends with the process
 	select {
 	case <-l.Context().Done():
 		h.out.finish(holdLost, context.Cause(l.Context()))
@@ -187,6 +199,9 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 	err := l.Unlock()
 	if errors.Is(err, client.ErrLost) {
 		return h.out.finish(holdLost, err)
+	}
+	if reason := context.Cause(ctx); errors.Is(reason, errAbandoned) { // a silent daemon must not read of a success
+		return h.out.finish(holdLost, reason)
 	}
 	// Even if no node has confirmed the release, the work was done under the lock.
 	return h.out.finish(holdReleased, cmp.Or(err, context.Cause(ctx)))

@@ -1,6 +1,7 @@
 package clientcmd
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -17,9 +18,14 @@ import (
 	"lockd/cmd/lockd/cli"
 )
 
+// releaseLine is the only line of input that is no question. Its prefix keeps it apart from any text that programs
+// send as questions.
+const releaseLine = "lockd:release"
+
 var (
-	errInputEnded = errors.New("the input has ended")
-	errEarlyInput = errors.New(`input has arrived during the wait; read the first "held" line before you write`)
+	errReleaseRequested = errors.New("the program has sent " + releaseLine)
+	errInputEnded       = errors.New("the input has ended")
+	errEarlyInput       = errors.New(`input has arrived during the wait; read the first "held" line before you write`)
 )
 
 // checkHoldInput refuses an input whose end says nothing about a program's work.
@@ -123,18 +129,22 @@ func awaitInput(timeout *unix.Timeval) (bool, error) {
 	}
 }
 
-// readQuestions calls respond with the number of lines that each read has completed, and returns why the input has
-// ended. It keeps no text, so a line can have any length.
-func readQuestions(in io.Reader, respond func(questions int)) error {
-	buffer := make([]byte, 4096)
+// readQuestions calls ask for each line before releaseLine or the end of the input, and returns which of these it was.
+// A line can have any length, and may end in CRLF.
+func readQuestions(in io.Reader, ask func()) error {
+	lines := bufio.NewReader(in)
 	for {
-		n, err := in.Read(buffer)
-		if questions := bytes.Count(buffer[:n], []byte("\n")); questions > 0 {
-			respond(questions)
+		line, err := lines.ReadSlice('\n')
+		if err == nil && string(bytes.TrimSuffix(line[:len(line)-1], []byte("\r"))) == releaseLine {
+			return errReleaseRequested
+		}
+		for errors.Is(err, bufio.ErrBufferFull) {
+			_, err = lines.ReadSlice('\n')
 		}
 		if err != nil {
 			return explainEndOfInput(err)
 		}
+		ask()
 	}
 }
 

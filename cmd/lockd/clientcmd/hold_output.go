@@ -110,12 +110,12 @@ func newHoldOutput(out io.Writer, isJSON bool) *holdOutput {
 	return o
 }
 
-// respond writes a line once for each question. After finish, it does nothing.
-func (o *holdOutput) respond(response heldLine, questions int) {
+// respond writes a line for one more question. After finish, it does nothing.
+func (o *holdOutput) respond(response heldLine) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.last == nil {
-		o.response, o.owed = response, o.owed+questions
+		o.response, o.owed = response, o.owed+1
 		o.changed.Signal()
 	}
 }
@@ -147,7 +147,7 @@ func (o *holdOutput) writeLoop() {
 	defer close(o.written)
 	for {
 		line, isLast := o.next()
-		// A program that has closed the output may still be working, so only the end of the input releases its locks.
+		// A program that has closed the output may still be working, so a failed write releases no locks.
 		// Nobody is left to read of an error, in a write or in closing.
 		if err := o.write(line); err != nil || isLast {
 			_ = closeHoldOutput(o.out)
