@@ -4,6 +4,8 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
@@ -225,6 +227,16 @@ func TestShellScriptExample(t *testing.T) {
 		s.start("dash with-lock forbidden/$NAME migrate").wantExit(125)
 		// To lockd run, a name without a namespace is in "default". The script must not lock another one.
 		s.start("dash with-lock jobs migrate").wantExit(125)
+		s.wantHolders(0)
+	})
+	run("redirected", func(t *testing.T, s *exampleSite) {
+		proxy := httptest.NewServer(http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect))
+		defer proxy.Close()
+		r := s.start("env LOCKD_ADDR=" + proxy.URL + " " + script.command)
+		r.wantExit(125)
+		if output := r.output(); !strings.Contains(output, ": 308") {
+			t.Errorf("the script does not say why it failed: %s", output)
+		}
 		s.wantHolders(0)
 	})
 	run("odd-names", func(t *testing.T, s *exampleSite) {

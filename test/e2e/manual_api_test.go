@@ -3,6 +3,11 @@
 package e2e
 
 import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -40,4 +45,32 @@ func TestAPIPage(t *testing.T) {
 func TestCancellingExample(t *testing.T) {
 	t.Parallel()
 	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "Cancelling"))
+}
+
+// A proxy that redirects, as from http to https, has granted nothing.
+func TestCurlExamplesFailOnARedirect(t *testing.T) {
+	t.Parallel()
+	proxy := httptest.NewServer(http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect))
+	defer proxy.Close()
+	for _, example := range []struct{ page, heading string }{
+		{"README.md", "Acquire a lock"},
+		{"docs/any-language.md", "Three requests"},
+		{"docs/recipes.md", "Hierarchical locks"},
+		{"docs/recipes.md", "A rate limit"},
+	} {
+		blocks := manual.Parse(example.page, manual.Read(t, example.page))
+		i := slices.IndexFunc(blocks, func(b *manual.Block) bool {
+			return b.IsUnder(example.heading) && strings.Contains(b.Text(), "/acquire")
+		})
+		if i < 0 {
+			t.Fatalf("%v has no acquire", example)
+		}
+		shell := exec.Command("sh", "-c", strings.ReplaceAll(blocks[i].Text(), "http://127.0.0.1:8080", proxy.URL))
+		shell.Dir, shell.Env = t.TempDir(), append(os.Environ(), "API="+proxy.URL+"/v1")
+		output, _ := shell.CombinedOutput() // ProcessState has the result
+		const tooManyRedirects = 47
+		if shell.ProcessState.ExitCode() != tooManyRedirects || !strings.Contains(string(output), "redirects") {
+			t.Errorf("%v: %v, with the output %q", example, shell.ProcessState, output)
+		}
+	}
 }
