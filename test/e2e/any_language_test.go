@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -198,6 +199,57 @@ func TestAnyLanguageExamples(t *testing.T) {
 	}
 }
 
+// A forked worker has a copy of the pipe to lockd hold, and of the code that releases the lock.
+func TestHoldExamplesBesideChildren(t *testing.T) {
+	t.Parallel()
+	c := startExampleCluster(t)
+	examples := holdExamples(t)
+	php, ruby := examples[1], examples[2]
+	for _, tt := range []struct {
+		example
+		file, step string // step is the first statement of the work
+		// Each scenario adds one of these to the step.
+		forkWorker, forkAndFail, runChild string
+	}{
+		{php, "nightly.php", "self::$hasWorked = true;",
+			`if (pcntl_fork() == 0) { sleep(600); exit; }`,
+			`if (pcntl_fork() == 0) { register_shutdown_function('touch', 'failed'); throw new Exception(); }
+			while (!file_exists('failed')) { usleep(10_000); }`,
+			`exec("sh child $token");`},
+		{ruby, "nightly.rb", "@has_worked = true",
+			`fork { sleep 600 }`,
+			`Process.wait(fork || raise)`,
+			`system("sh child #{token}")`},
+	} {
+		run := func(scenario, step string, test func(*exampleSite, *exampleRun)) {
+			t.Run(tt.name+"-"+scenario, func(t *testing.T) {
+				t.Parallel()
+				s := c.newSite(t, tt.example, scenario)
+				s.write(tt.file, replaceOnce(t, s.read(tt.file), tt.step, tt.step+"\n"+step))
+				s.write("child", `echo "$1" >>log; sleep 3; echo "$1" >>log`)
+				test(s, s.start(tt.command, "STEP_MS=200"))
+			})
+		}
+		run("worker", tt.forkWorker, func(s *exampleSite, r *exampleRun) {
+			r.finish()
+			r.wantExit(0)
+			s.wantFree()
+		})
+		run("failing-worker", tt.forkAndFail, func(s *exampleSite, r *exampleRun) {
+			proc.Eventually(s.t, proc.Patience, "a second step", func() bool { return len(s.tokens()) > 2 })
+			r.finish()
+			r.wantExit(0)
+		})
+		run("terminated", tt.runChild, func(s *exampleSite, r *exampleRun) {
+			s.awaitWork()
+			s.require(r.cmd.Process.Signal(syscall.SIGTERM))
+			s.start(`lockd run jobs/$NAME -- sh -c 'echo $LOCKD_FENCING_TOKEN >>log'`).wantExit(0)
+			s.wantNoWork()
+			s.wantHolders(2)
+		})
+	}
+}
+
 func TestShellScriptExample(t *testing.T) {
 	t.Parallel()
 	c := startExampleCluster(t)
@@ -318,6 +370,16 @@ func TestShellScriptExample(t *testing.T) {
 		if want := fmt.Sprintf(`"token":%d,`, s.tokens()[0]); !strings.Contains(fmt.Sprint(lost), want) {
 			t.Errorf("the work has %s, but the first grant was %s", want, lost)
 		}
+	})
+	// The first node accepts connections, and never responds.
+	run("node-hangs", func(t *testing.T, s *exampleSite) {
+		hung, err := net.Listen("tcp", "127.0.0.1:0")
+		s.require(err)
+		defer hung.Close()
+		r := s.start(`env LOCKD_ADDR="http://` + hung.Addr().String() + `,$LOCKD_ADDR" ` + script.command)
+		r.finish()
+		r.wantExit(0)
+		s.wantHolders(1)
 	})
 	run("patience", func(t *testing.T, s *exampleSite) {
 		holder := s.start(script.command)

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -47,6 +48,8 @@ func TestCancellingExample(t *testing.T) {
 	runAgainstNewNode(t, manual.Blocks(t, "docs/any-language.md", "Cancelling"))
 }
 
+var onlyRedirectErrors = regexp.MustCompile(`^(curl: \(47\) .*redirects.*\n)+$`)
+
 // A proxy that redirects, as from http to https, has granted nothing.
 func TestCurlExamplesFailOnARedirect(t *testing.T) {
 	t.Parallel()
@@ -55,6 +58,7 @@ func TestCurlExamplesFailOnARedirect(t *testing.T) {
 	for _, example := range []struct{ page, heading string }{
 		{"README.md", "Acquire a lock"},
 		{"docs/any-language.md", "Three requests"},
+		{"docs/any-language.md", "Waiting"},
 		{"docs/recipes.md", "Hierarchical locks"},
 		{"docs/recipes.md", "A rate limit"},
 	} {
@@ -67,10 +71,10 @@ func TestCurlExamplesFailOnARedirect(t *testing.T) {
 		}
 		shell := exec.Command("sh", "-c", strings.ReplaceAll(blocks[i].Text(), "http://127.0.0.1:8080", proxy.URL))
 		shell.Dir, shell.Env = t.TempDir(), append(os.Environ(), "API="+proxy.URL+"/v1")
-		output, _ := shell.CombinedOutput() // ProcessState has the result
-		const tooManyRedirects = 47
-		if shell.ProcessState.ExitCode() != tooManyRedirects || !strings.Contains(string(output), "redirects") {
-			t.Errorf("%v: %v, with the output %q", example, shell.ProcessState, output)
+		output, err := shell.CombinedOutput()
+		// The work's commands do not exist here, so the shell would complain if it reached them.
+		if err == nil || !onlyRedirectErrors.Match(output) {
+			t.Errorf("%v: %v, with the output %q", example, err, output)
 		}
 	}
 }
