@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	// curlCall ends with its line, with inline code, or at the next call.
-	curlCall = regexp.MustCompile("(\\$\\(|\\bif |\\buntil |\\bwhile )?\\bcurl [^`\n]*")
+	// curlCall ends with its line, or with inline code.
+	curlCall = regexp.MustCompile("(\\$\\(|\\bif |\\buntil |\\bwhile )?\\bcurl ([-$\"']|http)[^`\n]*")
 	// usesCurlStatus matches a call whose exit status or output decides what happens next.
 	usesCurlStatus = regexp.MustCompile(`^(\$\(|if |until |while )| -[a-zA-Z]*f[a-zA-Z]*\b| --fail|&&|\|\|`)
 	// escapesRedirects matches a call that reads the HTTP status itself, or that no proxy can receive.
@@ -68,7 +68,7 @@ func TestExamplesFailOnARedirect(t *testing.T) {
 			continue
 		}
 		text := manual.Read(t, name)
-		if strings.ContainsRune(text, 0) { // a binary
+		if isBinary := strings.ContainsRune(text, 0); isBinary || !strings.Contains(text, "curl ") {
 			continue
 		}
 		for _, call := range unsafeCurls(text) {

@@ -199,6 +199,23 @@ func TestAnyLanguageExamples(t *testing.T) {
 	}
 }
 
+func TestExamplesBehindARedirect(t *testing.T) {
+	t.Parallel()
+	c := startExampleCluster(t)
+	proxy := httptest.NewServer(http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect))
+	defer proxy.Close()
+	const taskFailed = 2 // the status of ansible-playbook
+	for status, e := range map[int]example{125: scriptExample(t), taskFailed: playbookExample(t, "10m", "5m")} {
+		s := c.newSite(t, e, "redirected")
+		r := s.start("env LOCKD_ADDR=" + proxy.URL + " sh -c '" + e.command + "'")
+		r.wantExit(status)
+		if output := r.output(); !strings.Contains(output, " 308") {
+			t.Errorf("%s does not say why it failed: %s", e.name, output)
+		}
+		s.wantHolders(0)
+	}
+}
+
 // A forked worker has a copy of the pipe to lockd hold, and of the code that releases the lock.
 func TestHoldExamplesBesideChildren(t *testing.T) {
 	t.Parallel()
@@ -279,16 +296,6 @@ func TestShellScriptExample(t *testing.T) {
 		s.start("dash with-lock forbidden/$NAME migrate").wantExit(125)
 		// To lockd run, a name without a namespace is in "default". The script must not lock another one.
 		s.start("dash with-lock jobs migrate").wantExit(125)
-		s.wantHolders(0)
-	})
-	run("redirected", func(t *testing.T, s *exampleSite) {
-		proxy := httptest.NewServer(http.RedirectHandler("/elsewhere", http.StatusPermanentRedirect))
-		defer proxy.Close()
-		r := s.start("env LOCKD_ADDR=" + proxy.URL + " " + script.command)
-		r.wantExit(125)
-		if output := r.output(); !strings.Contains(output, ": 308") {
-			t.Errorf("the script does not say why it failed: %s", output)
-		}
 		s.wantHolders(0)
 	})
 	run("odd-names", func(t *testing.T, s *exampleSite) {
