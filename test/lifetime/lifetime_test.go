@@ -12,7 +12,7 @@ import (
 )
 
 // lastRelease is the commit with which the cluster begins its life.
-const lastRelease = "4bf36ca8"
+const lastRelease = "c00b39e9"
 
 var (
 	seedFlag     = flag.Uint64("lifetime.seed", soak.Seed(1), "seed of the faults and the users")

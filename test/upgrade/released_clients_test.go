@@ -26,7 +26,10 @@ func TestReleasedClients(t *testing.T) {
 		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
 		runCommand(t, cmd)
 	}
-	sources := []string{proc.CommitSource(t, v030.commit), proc.CommitSource(t, v040.commit), inRepository(t, ".")}
+	sources := []string{inRepository(t, ".")}
+	for _, v := range versions[slices.Index(versions, v030):] {
+		sources = append(sources, proc.CommitSource(t, v.commit))
+	}
 	for _, source := range sources {
 		run("python3", "-B", "testdata/program.py", source+"/client/python", c.Nodes[0].URL)
 		run("node", "testdata/program.mjs", source+"/client/js/src/index.js", c.Nodes[0].URL)
