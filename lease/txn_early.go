@@ -46,11 +46,19 @@ func (s *State) MayPrepareEarly(cmd *leasepb.Command) bool {
 	for _, r := range a.Locks {
 		w := newRequestedLock(r)
 		w.needsGrant = true
-		// A Prepare resizes its lock immediately, but the acquire may turn out to be a retry or to be withdrawn.
+		// A resize changes which requests the lock admits, so the state cannot tell whether it will be free.
 		if w.resizes || s.isLocallyBlocked(w) {
 			return false
 		}
-		hasLockElsewhere = hasLockElsewhere || !s.ownsNamespace(r.Namespace)
+		if s.ownsNamespace(r.Namespace) {
+			continue
+		}
+		// A leader that has lost its majority still sends early Prepares, and nobody can resolve their intents. An
+		// intent excludes even compatible requests (R9), so it would close a whole shared lock in a healthy group.
+		if r.Mode != modeExclusive {
+			return false
+		}
+		hasLockElsewhere = true
 	}
 	return hasLockElsewhere
 }

@@ -110,11 +110,13 @@ func TestR44WhichAcquiresPrepareEarly(t *testing.T) {
 		{"new lease", "", usual, true},
 		{"new key", "", usual + " key=k", true},
 		{"shared with a holder", "acquire jobs/x:shared b oneshot", strings.Replace(usual, "/x", "/x:shared", 1), true},
+		{"shared elsewhere", "", strings.Replace(usual, "far/x", "far/x:shared", 1), false},
+		{"permit elsewhere", "", strings.Replace(usual, "far/x", "far/y,far/x:permit:1/2", 1), false},
 		{"no new lease", "create a", strings.Replace(usual, " oneshot", "", 1), false},
 		{"one lock", "", strings.Replace(usual, ",far/x", "", 1), false},
 		{"one group", "", strings.Replace(usual, "far/x", "jobs/y", 1), false},
 		{"home lock held", "acquire jobs/x b oneshot", usual, false},
-		{"resize", "", strings.ReplaceAll(usual, "/x", "/x:permit:1/2") + " resize", false},
+		{"resize", "", strings.Replace(usual, "/x", "/x:permit:1/2", 1) + " resize", false},
 		{"known key", "acquire jobs/y b oneshot key=k", usual + " key=k", false},
 		{"later send", "", usual + " try=2", false},
 		{"withdrawal", "", usual + " key=k withdraw", false},
@@ -127,6 +129,9 @@ func TestR44WhichAcquiresPrepareEarly(t *testing.T) {
 				s.command(c.before)
 			}
 			cmd := s.build(parseCall(t, c.acquire))
+			for _, r := range cmd.GetAcquire().Locks {
+				r.Resize = r.Resize && r.Mode == modePermit // a script resizes all locks or none
+			}
 			if problem := operationOf(cmd).validate(); problem != "" {
 				t.Fatal(problem)
 			}
