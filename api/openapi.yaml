@@ -13,8 +13,9 @@ info:
     A body may begin with a UTF-8 byte order mark.
 
     The keepalives and releases of a lock and of a multi-lock also accept a *grant* as their body: the response to the
-    acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count, so its `ttl`
-    changes nothing. A release may add `lock_delay`. On the route of one lock, the grant of another gets 400.
+    acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count. Other fields, such
+    as its `ttl`, are ignored, unless they look like a misplaced option: their name begins with `lock` or contains
+    `delay`. A release may add `lock_delay`. On the route of one lock, the grant of another gets 400.
 
     Names are compared byte by byte: `é` as one character (U+00E9) and as `e` with an accent (U+0065 U+0301) are two
     names. In a path, a slash in a lock name is `%2F`.

@@ -2,7 +2,9 @@ package httpapi
 
 import (
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"lockd/api"
+	"lockd/httpapi/guard"
 )
 
 // A holder may send the response to its acquire back, unchanged, as the body of a keepalive or a release. It then needs
@@ -22,27 +25,15 @@ type ignoredMember struct{}
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (*ignoredMember) UnmarshalJSONFrom(d *jsontext.Decoder) error { return d.SkipValue() }
 
-// returnedLock is one lock in the response to an acquire.
-type returnedLock struct {
-	lockToken
-	Mode      ignoredMember `json:"mode"`
-	Slots     ignoredMember `json:"slots"`
-	Resources ignoredMember `json:"resources"`
-}
-
-// returnedGrant has the members of the responses to both acquires. It must get each member that they get.
+// returnedGrant has the members that count in the responses to both acquires. All others are ignored, so that a later
+// release can add members to a grant, and this node still takes it back. That includes ttl, or an old grant would undo
+// a later change of the TTL.
 type returnedGrant struct {
-	Lease   *plainText     `json:"lease"`
-	LeaseID plainText      `json:"lease_id"`
-	Grants  []returnedLock `json:"grants"`
-	returnedLock
-	Permits     ignoredMember `json:"permits"`
-	Owner       ignoredMember `json:"owner"`
-	TTL         ignoredMember `json:"ttl"` // or an old grant would undo a later change of the TTL
-	ExpiresInMs ignoredMember `json:"expires_in_ms"`
-	WaitedMs    ignoredMember `json:"waited_ms"`
-	AcquiredAt  ignoredMember `json:"acquired_at"`
-	Repeated    ignoredMember `json:"repeated"`
+	Lease   *plainText  `json:"lease"`
+	LeaseID plainText   `json:"lease_id"`
+	Grants  []lockToken `json:"grants"`
+	lockToken
+	Others map[string]ignoredMember `json:",embed"`
 }
 
 // grantToRelease is a grant to which its holder may have added the option of a release.
@@ -62,7 +53,7 @@ func withBodyOrGrant[T, G any](
 		invalid, isInvalid := errors.AsType[*api.InvalidError](err)
 		if isInvalid && invalid.Field != "body" && hasLeaseID(x.body.Bytes()) {
 			grant := new(G)
-			err = invalidBody(json.Unmarshal(x.body.Bytes(), grant, json.RejectUnknownMembers(true)), grant)
+			err = invalidBody(json.Unmarshal(x.body.Bytes(), grant), grant)
 			if err == nil {
 				req, err = translate(x, grant)
 			}
@@ -88,7 +79,7 @@ func hasLeaseID(body []byte) bool {
 // locks returns the granted locks, at least one, each with its token. An incomplete grant is refused, because it would
 // stand for later grants too, or for all locks of the lease.
 func (g *returnedGrant) locks() ([]lockToken, error) {
-	if err := g.checkLease(); err != nil {
+	if err := g.check(); err != nil {
 		return nil, err
 	}
 	if g.Grants == nil {
@@ -103,17 +94,21 @@ func (g *returnedGrant) locks() ([]lockToken, error) {
 	if g.lockToken != (lockToken{}) {
 		return nil, invalidField("grants", "cannot be given with namespace, lock or token; "+sendGrantUnchanged)
 	}
-	locks := make([]lockToken, len(g.Grants))
 	for i, granted := range g.Grants {
 		if granted.Token == 0 {
 			return nil, invalidField("grants["+strconv.Itoa(i)+"].token", "is needed; "+sendGrantUnchanged)
 		}
-		locks[i] = granted.lockToken
 	}
-	return locks, nil
+	return g.Grants, nil
 }
 
-func (g *returnedGrant) checkLease() error {
+// check refuses a grant without its lease, or with an option that the route would ignore.
+func (g *returnedGrant) check() error {
+	for _, name := range slices.Sorted(maps.Keys(g.Others)) {
+		if looksLikeOption(name) {
+			return invalidField(guard.ShortenForError(name), "cannot be added to a grant; only a release may add lock_delay")
+		}
+	}
 	if g.Lease == nil {
 		return invalidField("lease", "is needed")
 	}
@@ -121,6 +116,13 @@ func (g *returnedGrant) checkLease() error {
 		return invalidField("lease_id", "does not belong to lease; "+sendGrantUnchanged)
 	}
 	return nil
+}
+
+// looksLikeOption reports whether an unknown member is probably the caller's own addition: locks, or a misspelled
+// lock_delay. Ignoring either would open a lock that the caller means to keep closed, so no grant may get such a member.
+func looksLikeOption(name string) bool {
+	name = strings.ToLower(name)
+	return strings.HasPrefix(name, "lock") || strings.Contains(name, "delay")
 }
 
 // isNewLease reports whether the body is the response to the creation of a lease. No grant that has lost a member looks
@@ -184,7 +186,7 @@ func keepaliveOfGrant(x *requestContext, g *returnedGrant) (*lockKeepaliveReques
 
 func multilockKeepaliveOfGrant(_ *requestContext, g *returnedGrant) (*multilockKeepaliveRequest, error) {
 	if g.isNewLease() {
-		return &multilockKeepaliveRequest{Lease: g.Lease}, g.checkLease()
+		return &multilockKeepaliveRequest{Lease: g.Lease}, g.check()
 	}
 	locks, err := g.namedLocks()
 	return &multilockKeepaliveRequest{Lease: g.Lease, Locks: locks}, err
@@ -196,5 +198,5 @@ func revocationOfLease(_ *requestContext, g *returnedGrant) (*revokeRequest, err
 		return nil, invalidField("lease_id",
 			`belongs to a grant; release that, or send {"lease":"ID.PROOF"} to end its lease with all its locks`)
 	}
-	return &revokeRequest{Lease: g.Lease}, g.checkLease()
+	return &revokeRequest{Lease: g.Lease}, g.check()
 }

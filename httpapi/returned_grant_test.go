@@ -38,6 +38,22 @@ func TestEveryKindOfGrantCanBeSentBack(t *testing.T) {
 	})
 }
 
+func TestGrantOfALaterReleaseCanBeSentBack(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		const nightly = `{"locks":[{"namespace":"jobs","lock":"nightly"}]}`
+		for _, acquire := range [][2]string{{acquirePath, "{}"}, {multiAcquire, nightly}} {
+			for _, route := range []string{nightlyPath, "/v1/multilock"} {
+				grant := strings.ReplaceAll(f.post(acquire[0], acquire[1]), "{", `{"served_by":{"nodes":["n2"]},`)
+				f.post(route+"/keepalive", grant)
+				f.post(route+"/release", grant)
+			}
+		}
+		made := strings.Replace(f.call("POST", "/v1/leases", "").text, "{", `{"served_by":"n2",`, 1)
+		f.post(multiKeepalive, made)
+		f.post("/v1/leases/revoke", made)
+	})
+}
+
 func TestGrantReleasesOnlyItsOwnLocks(t *testing.T) {
 	onOpenNode(t, func(t *testing.T, f *rateFixture) {
 		withLease := `{"lease":"` + f.newLease() + `"}`
@@ -93,7 +109,10 @@ func TestWrongGrantHasNoEffect(t *testing.T) {
 		{`"grants":null`, "token", bothRoutes},
 		{`"grants":[{` + nightly + `}]`, "grants[0].token", bothRoutes},
 		{`"token":2,"grants":[{` + nightly + `,"token":1}]`, "grants", bothRoutes},
-		{nightly + `,"token":1,"tokn":1`, "tokn", bothRoutes},
+		{nightly + `,"tokn":1`, "token", bothRoutes},
+		{nightly + `,"token":1,"lock_dealy":"1m"`, "lock_dealy", bothRoutes},
+		{nightly + `,"token":1,"LockDelay":"1m"`, "LockDelay", bothRoutes},
+		{nightly + `,"token":1,"delay":"1m"`, "delay", bothRoutes},
 		{nightly + `,"token":1,"locks":[]`, "locks", bothRoutes},
 	} {
 		for _, route := range c.routes {
