@@ -17,7 +17,7 @@ type changeTTLRequest struct {
 }
 
 func (s *Server) renewLease(x *requestContext, r *http.Request, req *changeTTLRequest) error {
-	renewed, err := s.renewBySecret(x, r, x.pathVars[0], req.TTL)
+	renewed, err := s.renewBySecret(x, r, x.pathVars[0], req.TTL, nil)
 	if err != nil {
 		return err
 	}
@@ -30,8 +30,10 @@ type renewal struct {
 	newSecret string // "" if the client has the right one
 }
 
-// renewBySecret renews one lease. Unless ttl is 0, it becomes the lease's TTL.
-func (s *Server) renewBySecret(x *requestContext, r *http.Request, secret string, ttl leaseTTL) (renewal, error) {
+// renewBySecret renews one lease. Unless ttl is 0, it becomes the lease's TTL. The renewal may decide some checks.
+func (s *Server) renewBySecret(
+	x *requestContext, r *http.Request, secret string, ttl leaseTTL, checks []*lease.LockCheck,
+) (renewal, error) {
 	secrets, err := s.loadLeaseProofs(r.Context())
 	if err != nil {
 		return renewal{}, err
@@ -49,7 +51,12 @@ func (s *Server) renewBySecret(x *requestContext, r *http.Request, secret string
 			return renewal{}, err
 		}
 	}
-	renewed := s.service.Keepalive(r.Context(), []lease.ID{id})[0]
+	var renewed lease.KeepaliveResult
+	if locks, ok := s.service.(LockKeepaliveService); ok && len(checks) > 0 {
+		renewed = locks.KeepaliveLocks(r.Context(), id, checks)
+	} else {
+		renewed = s.service.Keepalive(r.Context(), []lease.ID{id})[0]
+	}
 	if ttl > 0 && matchesType[*api.UnavailableError](renewed.Err) {
 		return renewal{}, api.ErrOutcomeUnknown // the TTL has changed
 	}

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -17,11 +16,15 @@ import (
 // The keepalive of a lease succeeds even if its locks are gone, and its caller must read the response to find out
 // (R24). The keepalive of locks succeeds only if the lease holds them, so its status says everything.
 //
-// It renews first and checks afterwards. A lock that is held after the renewal can only be lost by force or by a
-// release, whereas one that was held before the renewal could have been taken away in between.
+// No lock is checked before the renewal. A lock that is held after it can only be lost by force or by a release,
+// whereas one that was held before it could have been taken away in between.
 
-// lockCheckDeadline keeps the renewal and the checks within the five seconds that a request may take.
-const lockCheckDeadline = 4900 * time.Millisecond
+const (
+	// lockCheckDeadline keeps the renewal and the checks within the five seconds that a request may take.
+	lockCheckDeadline = 4900 * time.Millisecond
+	// maxLockReads bounds the ordinary reads that one keepalive has open. Each copies the lock's holders and waiters.
+	maxLockReads = 4
+)
 
 type lockKeepaliveRequest struct {
 	Lease *plainText `json:"lease"`
@@ -52,75 +55,102 @@ func (s *Server) renewMultilock(x *requestContext, r *http.Request, req *multilo
 	if req.Lease == nil {
 		return invalidField("lease", "is needed: send the response to the acquire as the body")
 	}
-	renewed, err := s.renewBySecret(x, r, string(*req.Lease), req.TTL)
+	checks := make([]*lease.LockCheck, len(req.Locks))
+	for i, l := range req.Locks {
+		checks[i] = &lease.LockCheck{Namespace: string(l.Namespace), Lock: string(l.Lock), Token: uint64(l.Token)}
+	}
+	renewed, err := s.renewBySecret(x, r, string(*req.Lease), req.TTL, checks)
 	if err == lease.ErrLeaseNotFound { // other errors of this kind explain a wrong secret
 		return errLeaseEnded
 	}
 	if err != nil {
 		return err
 	}
-	if len(req.Locks) == 0 && len(renewed.LostLocks) > 0 {
-		return lostLockError(renewed.LostLocks[0])
+	if lost := findLostLock(renewed.LostLocks, checks); lost != nil {
+		return lostLockError(lost)
 	}
-	ctx, cancel := context.WithDeadline(r.Context(), x.startedAt.Add(lockCheckDeadline))
-	defer cancel()
-	if err := s.checkLocksHeld(ctx, &renewed.KeepaliveResult, req.Locks); err != nil {
-		return err
+	if needsMoreChecks(checks) {
+		ctx, cancel := context.WithDeadline(r.Context(), x.startedAt.Add(lockCheckDeadline))
+		defer cancel()
+		s.decideOpenChecks(ctx, renewed.Lease, checks)
+	}
+	// A certain loss counts even if other locks are in doubt.
+	if i := slices.IndexFunc(checks, (*lease.LockCheck).IsLoss); i >= 0 {
+		return fmt.Errorf("%w: the lease does not hold %s; %s", lease.ErrNotHolder, req.Locks[i], stopWorking)
+	}
+	for i, c := range checks {
+		if !c.IsHeld {
+			// The lease was renewed, so this is not "unavailable", which promises that nothing has happened.
+			return &uncheckedLockError{lock: req.Locks[i], cause: c.Err}
+		}
 	}
 	return x.replyRenewal(renewed)
 }
 
-// checkLocksHeld returns lease.ErrNotHolder if the renewed lease certainly lacks one of the locks, even if others are
-// in doubt.
-func (s *Server) checkLocksHeld(ctx context.Context, renewed *lease.KeepaliveResult, locks []lockToken) error {
-	for _, lost := range renewed.LostLocks {
-		if slices.ContainsFunc(locks, func(l lockToken) bool { return l.Token != 0 && l.is(lost) }) {
-			return lostLockError(lost)
+// findLostLock returns a forced release that fails the keepalive, or nil. Without checks, any does.
+func findLostLock(lostLocks []*leasepb.LostLock, checks []*lease.LockCheck) *leasepb.LostLock {
+	for _, lost := range lostLocks {
+		isLostGrant := func(c *lease.LockCheck) bool {
+			return c.Token != 0 && c.Token == lost.Token &&
+				c.Namespace == lost.Lock.GetNamespace() && c.Lock == lost.Lock.GetLock()
 		}
+		if len(checks) == 0 || slices.ContainsFunc(checks, isLostGrant) {
+			return lost
+		}
+	}
+	return nil
+}
+
+func needsMoreChecks(checks []*lease.LockCheck) bool {
+	return slices.ContainsFunc(checks, (*lease.LockCheck).IsOpen) && !slices.ContainsFunc(checks, (*lease.LockCheck).IsLoss)
+}
+
+// decideOpenChecks gives each check a result, unless it finds a loss first.
+func (s *Server) decideOpenChecks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
+	if locks, ok := s.service.(LockKeepaliveService); ok {
+		locks.CheckLocks(ctx, id, checks)
+	}
+	if !needsMoreChecks(checks) {
+		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	losses, doubts := make([]error, len(locks)), make([]error, len(locks))
 	var reads sync.WaitGroup
-	for i, l := range locks {
+	room := make(chan struct{}, maxLockReads)
+	for _, c := range checks {
+		if !c.IsOpen() {
+			continue
+		}
+		room <- struct{}{}
 		reads.Go(func() {
-			isHeld, err := s.holdsLock(ctx, renewed.Lease, l)
-			if err != nil {
-				// The lease was renewed, so this is not "unavailable", which promises that nothing has happened.
-				doubts[i] = &uncheckedLockError{lock: l, cause: err}
-			} else if !isHeld {
-				losses[i] = fmt.Errorf("%w: the lease does not hold %s; %s", lease.ErrNotHolder, l, stopWorking)
+			defer func() { <-room }()
+			if c.IsHeld, c.Err = s.holdsLock(ctx, id, c); c.IsOpen() {
+				c.Err = lease.ErrNotHolder
 				cancel()
 			}
 		})
 	}
 	reads.Wait()
-	return cmp.Or(cmp.Or(losses...), cmp.Or(doubts...))
 }
 
 // holdsLock reads a lock linearizably from its own group (R4).
-func (s *Server) holdsLock(ctx context.Context, id lease.ID, l lockToken) (bool, error) {
-	read := api.LockRead{Namespace: string(l.Namespace), Lock: string(l.Lock), Lease: id}
-	if l.Token == 0 {
+func (s *Server) holdsLock(ctx context.Context, id lease.ID, c *lease.LockCheck) (bool, error) {
+	read := api.LockRead{Namespace: c.Namespace, Lock: c.Lock, Lease: id}
+	if c.Token == 0 {
 		read.HoldersAfter = maxSafeInteger // the list of holders is not needed
 	} else {
-		read.HoldersAfter = uint64(l.Token) - 1 // so the list begins with this grant, if it exists
+		read.HoldersAfter = c.Token - 1 // so the list begins with this grant, if it exists
 	}
 	view, _, err := s.service.ReadLock(ctx, read)
 	if err != nil {
 		return false, err
 	}
-	if l.Token == 0 {
+	if c.Token == 0 {
 		return view.Found, nil
 	}
 	return slices.ContainsFunc(view.Holders, func(h *leasepb.Holder) bool {
-		return h.Token == uint64(l.Token) && lease.IDFromBytes(h.Lease) == id
+		return h.Token == c.Token && lease.IDFromBytes(h.Lease) == id
 	}), nil
-}
-
-func (l lockToken) is(lost *leasepb.LostLock) bool {
-	return lost.Lock.GetNamespace() == string(l.Namespace) && lost.Lock.GetLock() == string(l.Lock) &&
-		lost.Token == uint64(l.Token)
 }
 
 func (l lockToken) String() string {

@@ -2,9 +2,11 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +29,26 @@ func onOpenNode(t *testing.T, test func(*testing.T, *rateFixture)) {
 	})
 }
 
+// onBothKindsOfNode also runs the test with a Service that checks a keepalive's locks by ordinary reads, as a node
+// does at a leader of the previous release.
+func onBothKindsOfNode(t *testing.T, test func(*testing.T, *rateFixture)) {
+	for name, serve := range map[string]func(*sharding.Node) Service{
+		"checks": func(n *sharding.Node) Service { return serviceWithoutReads{n} },
+		"reads":  func(n *sharding.Node) Service { return struct{ Service }{n} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, newRealFixture(t, guard.Quotas{}, serve)) })
+		})
+	}
+}
+
+// serviceWithoutReads fails the reads of locks, whose cost depends on their holders and waiters.
+type serviceWithoutReads struct{ *sharding.Node }
+
+func (serviceWithoutReads) ReadLock(context.Context, api.LockRead) (*leasepb.LockView, time.Duration, error) {
+	return nil, 0, errors.New("a keepalive has read a lock")
+}
+
 // post returns the body of a response that must be 200.
 func (f *rateFixture) post(path, body string) string {
 	f.t.Helper()
@@ -39,7 +61,7 @@ func (f *rateFixture) wantNotHolder(path, body string) (detail string) {
 }
 
 func TestKeepaliveOfALockSucceedsOnlyWhileItsGrantStands(t *testing.T) {
-	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
 		for _, lock := range []string{nightlyPath, "/v1/namespaces/" + f.remote + "/locks/nightly"} {
 			withLease := `{"lease":"` + f.newLease() + `"}`
 			keepalive := lock + "/keepalive"
@@ -93,7 +115,7 @@ func TestKeepaliveOfALockRenewsAndKeepsTheTTL(t *testing.T) {
 
 // A view of a lock lists only its first hundred holders.
 func TestKeepaliveTellsManySharedHoldersApart(t *testing.T) {
-	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
 		var holders []*answered
 		for range 250 {
 			holders = append(holders, f.call("POST", acquirePath, `{"mode":"shared"}`))
@@ -109,7 +131,7 @@ func TestKeepaliveTellsManySharedHoldersApart(t *testing.T) {
 }
 
 func TestKeepaliveOfAMultilockNeedsEveryLock(t *testing.T) {
-	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+	onBothKindsOfNode(t, func(t *testing.T, f *rateFixture) {
 		var locks []string
 		for i := range 64 {
 			locks = append(locks, fmt.Sprintf(`{"namespace":%q,"lock":"%d"}`, []string{"jobs", f.remote}[i%2], i))
@@ -154,4 +176,33 @@ func TestKeepaliveInDoubtIsNeitherSuccessNorLoss(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestKeepaliveBoundsItsOrdinaryReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var open atomic.Int64
+		n := prepare(t, &fakeService{lock: func(context.Context, api.LockRead) (*leasepb.LockView, time.Duration, error) {
+			if count := open.Add(1); count > maxLockReads {
+				t.Errorf("%d reads are open", count)
+			}
+			defer open.Add(-1)
+			time.Sleep(time.Millisecond)
+			return &leasepb.LockView{Found: true}, 0, nil
+		}})
+		var locks []string
+		for i := range 64 {
+			locks = append(locks, fmt.Sprintf(`{"namespace":"a","lock":"%d"}`, i))
+		}
+		body := fmt.Sprintf(`{"lease":%q,"locks":[%s]}`, fakeLeaseSecret, strings.Join(locks, ","))
+		n.call("POST", multiKeepalive, body).wantStatus(http.StatusOK)
+	})
+}
+
+// The lifetime suite finds the routes that renew by this ending, and requires a holder for each.
+func TestRoutesThatRenewEndInKeepalive(t *testing.T) {
+	for _, r := range prepare(t, new(fakeService)).server.allRoutes() {
+		if (r.countedAs == asRenewal) != strings.HasSuffix(r.path, "/keepalive") {
+			t.Errorf("%s %s", r.method, r.path)
+		}
+	}
 }

@@ -109,6 +109,16 @@ type HomeLeaseService interface {
 	ReadHomeLease(ctx context.Context, id lease.ID) (*leasepb.LeaseView, error)
 }
 
+// LockKeepaliveService checks the locks of a keepalive with the precedence of a renewal (R35). Its methods may leave
+// checks open, for example at a leader of an earlier release. Each such check then needs a ReadLock, as do all with a
+// Service that does not implement the interface.
+type LockKeepaliveService interface {
+	// KeepaliveLocks is Keepalive for one lease. With the renewal, it decides the checks of the lease's home group.
+	KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult
+	// CheckLocks decides the open checks, with one query for each group. After a loss, it gives up on the others.
+	CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck)
+}
+
 // ClusterService describes the cluster, and changes its nodes and groups.
 type ClusterService interface {
 	// DescribeCluster describes nodes and groups as this node knows them.

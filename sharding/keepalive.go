@@ -17,6 +17,9 @@ import (
 // lease is renewed, the others get only a limited time: a client that gives up on the response loses the locks of
 // all groups. A lease that is left out gets api.ErrOutcomeUnknown.
 func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.KeepaliveResult {
+	if len(ids) == 1 {
+		return []lease.KeepaliveResult{r.KeepaliveLocks(ctx, ids[0], nil)}
+	}
 	out := routing.NewKeepaliveResults(ids)
 	topology, err := r.awaitTopology(ctx)
 	if err != nil {
@@ -26,12 +29,6 @@ func (r *Router) Keepalive(ctx context.Context, ids []lease.ID) []lease.Keepaliv
 		return out
 	}
 	batches := routing.SplitByGroup(topology.Ring, out)
-	if len(ids) == 1 {
-		if err := r.runRequest(ctx, r.core.NewRequestByHash(batches[0].Hash(), batches[0])); err != nil {
-			batches[0].FailRemaining(err)
-		}
-		return out
-	}
 	// Queries that outlast this call still write to out, so the response is a copy.
 	finished := r.collectRenewals(ctx, batches, len(ids))
 	response := routing.NewKeepaliveResults(ids)

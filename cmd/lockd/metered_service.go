@@ -25,6 +25,7 @@ type nodeService interface {
 	httpapi.BatchService
 	httpapi.LeaseSearchService
 	httpapi.HomeLeaseService
+	httpapi.LockKeepaliveService
 }
 
 // meteredService counts the acquires and keepalives that pass through it, by outcome, and the
@@ -124,6 +125,15 @@ func (m meteredService) Keepalive(ctx context.Context, ids []lease.ID) []lease.K
 		m.metrics.CountKeepalive(keepaliveOutcome(renewals[i].Err))
 	}
 	return renewals
+}
+
+// KeepaliveLocks implements httpapi.LockKeepaliveService.
+func (m meteredService) KeepaliveLocks(
+	ctx context.Context, id lease.ID, checks []*lease.LockCheck,
+) lease.KeepaliveResult {
+	renewed := m.nodeService.KeepaliveLocks(ctx, id, checks)
+	m.metrics.CountKeepalive(keepaliveOutcome(renewed.Err))
+	return renewed
 }
 
 func keepaliveOutcome(err error) metrics.KeepaliveOutcome {

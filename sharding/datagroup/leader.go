@@ -177,7 +177,12 @@ func (l *shardLeader) reservedLocks(now time.Duration, a *leasepb.Acquire) (rese
 func (l *shardLeader) renewLeases(now, received time.Duration, k *shardpb.KeepaliveQuery) *shardpb.Renewals {
 	answer := &shardpb.Renewals{}
 	for id := range slices.Chunk(k.Leases, len(lease.ID{})) {
-		answer.Renewals = append(answer.Renewals, l.renewLease(now, received, lease.ID(id)))
+		r := l.renewLease(now, received, lease.ID(id))
+		if r.Outcome == shardpb.Renewed_RENEWED && len(k.Locks) > 0 {
+			// A renewal never waits for an intent. That lock is left to a HeldLocksQuery.
+			r.Holdings, _ = l.shard.findHoldings(lease.ID(id), k.Locks, shardpb.Holding_HOLDING_UNKNOWN)
+		}
+		answer.Renewals = append(answer.Renewals, r)
 	}
 	return answer
 }

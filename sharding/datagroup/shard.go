@@ -243,6 +243,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 	switch q := query.(type) {
 	case *shardpb.KeepaliveQuery:
 		return queryReply{message: s.leader.renewLeases(now, received, q)}
+	case *shardpb.HeldLocksQuery:
+		return s.checkHeldLocks(now, q)
 	case *shardpb.LockQuery:
 		if q.Wait {
 			return s.awaitLock(now, q)

@@ -31,7 +31,7 @@ func (s *Shard) OverloadPolicy() *overload.Policy {
 
 func isRenewal(query any) bool {
 	switch query.(type) {
-	case *shardpb.KeepaliveQuery, *shardpb.ChangeTTL:
+	case *shardpb.KeepaliveQuery, *shardpb.HeldLocksQuery, *shardpb.ChangeTTL:
 		return true
 	}
 	return false

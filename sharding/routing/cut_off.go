@@ -17,7 +17,7 @@ var errCutOff = &api.UnavailableError{
 func (e *LeaderRequest) isCutOffRenewal() bool {
 	isRenewal := false
 	switch j := e.job.(type) {
-	case *KeepaliveBatch:
+	case *KeepaliveBatch, *LockCheckBatch:
 		isRenewal = true
 	case *QueryRequest:
 		_, isRenewal = j.Query.(*shardpb.ChangeTTL)

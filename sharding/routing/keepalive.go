@@ -29,6 +29,8 @@ type KeepaliveBatch struct {
 	state   state                    // 0 before the first response
 	askedAt time.Duration            // when the last query was sent
 
+	// Checks may be set in a batch of one lease. The renewal decides those whose locks are in the lease's group.
+	Checks []*lease.LockCheck
 	// OnResults, if set, receives each result once, when it is final. roundTrip is the duration of the query that
 	// returned the results, or 0 if the batch has failed. It is called on any goroutine, and must not block.
 	OnResults func(results []*lease.KeepaliveResult, roundTrip time.Duration)
@@ -71,7 +73,7 @@ func (b *KeepaliveBatch) buildRequest(now time.Duration, _ Target) Question {
 	for _, r := range b.results {
 		ids = append(ids, r.Lease[:]...)
 	}
-	return Question{Query: &shardpb.KeepaliveQuery{Leases: ids}}
+	return Question{Query: &shardpb.KeepaliveQuery{Leases: ids, Locks: checkedLocks(b.Checks)}}
 }
 
 // handleResponse implements job. It retries until every lease of the batch has a result.
@@ -121,6 +123,7 @@ func (b *KeepaliveBatch) takeAnswer(answer proto.Message, roundTrip time.Duratio
 		case shardpb.Renewed_RENEWED:
 			to.TTL, to.ExpiresIn = time.Duration(o.TtlMs)*time.Millisecond, time.Duration(o.ExpiresInMs)*time.Millisecond
 			to.LostLocks, to.LostCount = o.Lost, int(o.LostCount)
+			decideChecks(b.Checks, o.Holdings)
 			final = append(final, to)
 		case shardpb.Renewed_RENEWED_NOT_FOUND:
 			to.Err = lease.ErrLeaseNotFound

@@ -178,7 +178,7 @@ func (a *Question) Encode(group consensus.GroupID, term uint64) ([]byte, error) 
 	case nil:
 		req.Ask = &shardpb.Request_Command{Command: a.Command}
 	case *shardpb.KeepaliveQuery:
-		req.Ask = &shardpb.Request_Renew{Renew: q.Leases}
+		req.Ask, req.RenewedLocks = &shardpb.Request_Renew{Renew: q.Leases}, q.Locks
 	default:
 		queryChoice.setMessage(req, q)
 	}

@@ -108,7 +108,10 @@ func DecodeRequest(raw []byte) (req *shardpb.Request, query proto.Message, err e
 		if len(ask.Renew)%len(lease.ID{}) != 0 {
 			return nil, nil, fmt.Errorf("%w: %d bytes are not a list of lease ids", ErrMalformed, len(ask.Renew))
 		}
-		return req, &shardpb.KeepaliveQuery{Leases: ask.Renew}, nil
+		if len(req.RenewedLocks) > 0 && len(ask.Renew) != len(lease.ID{}) {
+			return nil, nil, fmt.Errorf("%w: a keepalive that names locks must have one lease", ErrMalformed)
+		}
+		return req, &shardpb.KeepaliveQuery{Leases: ask.Renew, Locks: req.RenewedLocks}, nil
 	}
 	query = queryChoice.message(req)
 	switch q := query.(type) {

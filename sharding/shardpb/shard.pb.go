@@ -452,6 +452,55 @@ func (BackupStep) EnumDescriptor() ([]byte, []int) {
 	return file_shard_proto_rawDescGZIP(), []int{6}
 }
 
+type Holding int32
+
+const (
+	Holding_HOLDING_UNKNOWN  Holding = 0 // the group does not serve the lock's namespace, or an intent is not resolved
+	Holding_HOLDING_HELD     Holding = 1
+	Holding_HOLDING_NOT_HELD Holding = 2
+)
+
+// Enum value maps for Holding.
+var (
+	Holding_name = map[int32]string{
+		0: "HOLDING_UNKNOWN",
+		1: "HOLDING_HELD",
+		2: "HOLDING_NOT_HELD",
+	}
+	Holding_value = map[string]int32{
+		"HOLDING_UNKNOWN":  0,
+		"HOLDING_HELD":     1,
+		"HOLDING_NOT_HELD": 2,
+	}
+)
+
+func (x Holding) Enum() *Holding {
+	p := new(Holding)
+	*p = x
+	return p
+}
+
+func (x Holding) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Holding) Descriptor() protoreflect.EnumDescriptor {
+	return file_shard_proto_enumTypes[7].Descriptor()
+}
+
+func (Holding) Type() protoreflect.EnumType {
+	return &file_shard_proto_enumTypes[7]
+}
+
+func (x Holding) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Holding.Descriptor instead.
+func (Holding) EnumDescriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{7}
+}
+
 // Request is sent to another node's replica of a group.
 type Request struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -489,7 +538,10 @@ type Request struct {
 	//	*Request_IdleLeases
 	//	*Request_Checkpoint
 	//	*Request_NewWork
-	Ask           isRequest_Ask `protobuf_oneof:"ask"`
+	//	*Request_HeldLocks
+	Ask isRequest_Ask `protobuf_oneof:"ask"`
+	// With renew: KeepaliveQuery.locks. An older leader ignores them, and returns no holdings. Since format 9.
+	RenewedLocks  []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +858,22 @@ func (x *Request) GetNewWork() *NewWorkQuery {
 	return nil
 }
 
+func (x *Request) GetHeldLocks() *HeldLocksQuery {
+	if x != nil {
+		if x, ok := x.Ask.(*Request_HeldLocks); ok {
+			return x.HeldLocks
+		}
+	}
+	return nil
+}
+
+func (x *Request) GetRenewedLocks() []*leasepb.ReleaseRef {
+	if x != nil {
+		return x.RenewedLocks
+	}
+	return nil
+}
+
 type isRequest_Ask interface {
 	isRequest_Ask()
 }
@@ -926,6 +994,10 @@ type Request_NewWork struct {
 	NewWork *NewWorkQuery `protobuf:"bytes,36,opt,name=new_work,json=newWork,proto3,oneof"` // since format 7
 }
 
+type Request_HeldLocks struct {
+	HeldLocks *HeldLocksQuery `protobuf:"bytes,37,opt,name=held_locks,json=heldLocks,proto3,oneof"` // since format 9
+}
+
 func (*Request_Command) isRequest_Ask() {}
 
 func (*Request_Renew) isRequest_Ask() {}
@@ -983,6 +1055,8 @@ func (*Request_IdleLeases) isRequest_Ask() {}
 func (*Request_Checkpoint) isRequest_Ask() {}
 
 func (*Request_NewWork) isRequest_Ask() {}
+
+func (*Request_HeldLocks) isRequest_Ask() {}
 
 // NewWorkQuery asks whether an acquire is new work (R35), without proposing it. The answer is a Result:
 // UNAVAILABLE if it is, and otherwise OK.
@@ -2553,6 +2627,7 @@ type Answer struct {
 	//	*Answer_Events
 	//	*Answer_Adopted
 	//	*Answer_Deadlocks
+	//	*Answer_HeldLocks
 	Is            isAnswer_Is `protobuf_oneof:"is"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2748,6 +2823,15 @@ func (x *Answer) GetDeadlocks() *Deadlocks {
 	return nil
 }
 
+func (x *Answer) GetHeldLocks() *HeldLocks {
+	if x != nil {
+		if x, ok := x.Is.(*Answer_HeldLocks); ok {
+			return x.HeldLocks
+		}
+	}
+	return nil
+}
+
 type isAnswer_Is interface {
 	isAnswer_Is()
 }
@@ -2820,6 +2904,10 @@ type Answer_Deadlocks struct {
 	Deadlocks *Deadlocks `protobuf:"bytes,17,opt,name=deadlocks,proto3,oneof"`
 }
 
+type Answer_HeldLocks struct {
+	HeldLocks *HeldLocks `protobuf:"bytes,18,opt,name=held_locks,json=heldLocks,proto3,oneof"`
+}
+
 func (*Answer_Refusal) isAnswer_Is() {}
 
 func (*Answer_Result) isAnswer_Is() {}
@@ -2853,6 +2941,8 @@ func (*Answer_Events) isAnswer_Is() {}
 func (*Answer_Adopted) isAnswer_Is() {}
 
 func (*Answer_Deadlocks) isAnswer_Is() {}
+
+func (*Answer_HeldLocks) isAnswer_Is() {}
 
 // Events are the next events of a namespace.
 type Events struct {
@@ -3341,8 +3431,10 @@ type Renewal struct {
 	TtlMs       int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	ExpiresInMs int64                  `protobuf:"varint,3,opt,name=expires_in_ms,json=expiresInMs,proto3" json:"expires_in_ms,omitempty"`
 	// The latest locks that the lease has lost by force, and the number of all.
-	Lost          []*leasepb.LostLock `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
-	LostCount     int64               `protobuf:"varint,5,opt,name=lost_count,json=lostCount,proto3" json:"lost_count,omitempty"`
+	Lost      []*leasepb.LostLock `protobuf:"bytes,4,rep,name=lost,proto3" json:"lost,omitempty"`
+	LostCount int64               `protobuf:"varint,5,opt,name=lost_count,json=lostCount,proto3" json:"lost_count,omitempty"`
+	// One for each of KeepaliveQuery.locks, if the lease was renewed. Since format 9.
+	Holdings      []Holding `protobuf:"varint,6,rep,packed,name=holdings,proto3,enum=lockd.sharding.v1.Holding" json:"holdings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3410,6 +3502,13 @@ func (x *Renewal) GetLostCount() int64 {
 		return x.LostCount
 	}
 	return 0
+}
+
+func (x *Renewal) GetHoldings() []Holding {
+	if x != nil {
+		return x.Holdings
+	}
+	return nil
 }
 
 // Page contains the items that a query requested, in order.
@@ -8222,8 +8321,10 @@ func (x *BackupChunk) GetChunk() []byte {
 // KeepaliveQuery renews leases. The answer is a Renewals in the same order. Between nodes, the ids
 // travel as Request.renew.
 type KeepaliveQuery struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Leases        []byte                 `protobuf:"bytes,1,opt,name=leases,proto3" json:"leases,omitempty"` // ids, one after the other
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Leases []byte                 `protobuf:"bytes,1,opt,name=leases,proto3" json:"leases,omitempty"` // ids, one after the other
+	// Locks to check in the same round, as in a HeldLocksQuery. Only a keepalive of one lease has any.
+	Locks         []*leasepb.ReleaseRef `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8265,11 +8366,115 @@ func (x *KeepaliveQuery) GetLeases() []byte {
 	return nil
 }
 
+func (x *KeepaliveQuery) GetLocks() []*leasepb.ReleaseRef {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+// HeldLocksQuery checks whether a lease holds some locks, for its keepalive (R24). The response is a HeldLocks.
+type HeldLocksQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lease         []byte                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
+	Locks         []*leasepb.ReleaseRef  `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldLocksQuery) Reset() {
+	*x = HeldLocksQuery{}
+	mi := &file_shard_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldLocksQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldLocksQuery) ProtoMessage() {}
+
+func (x *HeldLocksQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldLocksQuery.ProtoReflect.Descriptor instead.
+func (*HeldLocksQuery) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *HeldLocksQuery) GetLease() []byte {
+	if x != nil {
+		return x.Lease
+	}
+	return nil
+}
+
+func (x *HeldLocksQuery) GetLocks() []*leasepb.ReleaseRef {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+type HeldLocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holdings      []Holding              `protobuf:"varint,1,rep,packed,name=holdings,proto3,enum=lockd.sharding.v1.Holding" json:"holdings,omitempty"` // in the order of the query
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldLocks) Reset() {
+	*x = HeldLocks{}
+	mi := &file_shard_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldLocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldLocks) ProtoMessage() {}
+
+func (x *HeldLocks) ProtoReflect() protoreflect.Message {
+	mi := &file_shard_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldLocks.ProtoReflect.Descriptor instead.
+func (*HeldLocks) Descriptor() ([]byte, []int) {
+	return file_shard_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *HeldLocks) GetHoldings() []Holding {
+	if x != nil {
+		return x.Holdings
+	}
+	return nil
+}
+
 var File_shard_proto protoreflect.FileDescriptor
 
 const file_shard_proto_rawDesc = "" +
 	"\n" +
-	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xd3\x0e\n" +
+	"\vshard.proto\x12\x11lockd.sharding.v1\x1a\vlease.proto\"\xd8\x0f\n" +
 	"\aRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -8309,7 +8514,10 @@ const file_shard_proto_rawDesc = "" +
 	"\n" +
 	"checkpoint\x18# \x01(\v2\".lockd.sharding.v1.CheckpointQueryH\x00R\n" +
 	"checkpoint\x12<\n" +
-	"\bnew_work\x18$ \x01(\v2\x1f.lockd.sharding.v1.NewWorkQueryH\x00R\anewWorkB\x05\n" +
+	"\bnew_work\x18$ \x01(\v2\x1f.lockd.sharding.v1.NewWorkQueryH\x00R\anewWork\x12B\n" +
+	"\n" +
+	"held_locks\x18% \x01(\v2!.lockd.sharding.v1.HeldLocksQueryH\x00R\theldLocks\x12?\n" +
+	"\rrenewed_locks\x18& \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\frenewedLocksB\x05\n" +
 	"\x03ask\"U\n" +
 	"\fNewWorkQuery\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\x04R\x04hash\x121\n" +
@@ -8431,7 +8639,7 @@ const file_shard_proto_rawDesc = "" +
 	"\x0eDeadlocksQuery\"=\n" +
 	"\x0fNamespacesQuery\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x03R\x05limit\"\xd4\a\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\"\x93\b\n" +
 	"\x06Answer\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1a.lockd.sharding.v1.RefusalH\x00R\arefusal\x120\n" +
 	"\x06result\x18\x02 \x01(\v2\x16.lockd.lease.v1.ResultH\x00R\x06result\x129\n" +
@@ -8450,7 +8658,9 @@ const file_shard_proto_rawDesc = "" +
 	"\x06backup\x18\x0e \x01(\v2\x1e.lockd.sharding.v1.BackupChunkH\x00R\x06backup\x123\n" +
 	"\x06events\x18\x0f \x01(\v2\x19.lockd.sharding.v1.EventsH\x00R\x06events\x126\n" +
 	"\aadopted\x18\x10 \x01(\v2\x1a.lockd.sharding.v1.AdoptedH\x00R\aadopted\x12<\n" +
-	"\tdeadlocks\x18\x11 \x01(\v2\x1c.lockd.sharding.v1.DeadlocksH\x00R\tdeadlocksB\x04\n" +
+	"\tdeadlocks\x18\x11 \x01(\v2\x1c.lockd.sharding.v1.DeadlocksH\x00R\tdeadlocks\x12=\n" +
+	"\n" +
+	"held_locks\x18\x12 \x01(\v2\x1c.lockd.sharding.v1.HeldLocksH\x00R\theldLocksB\x04\n" +
 	"\x02is\"_\n" +
 	"\x06Events\x12-\n" +
 	"\x06events\x18\x01 \x03(\v2\x15.lockd.lease.v1.EventR\x06events\x12\x12\n" +
@@ -8489,14 +8699,15 @@ const file_shard_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\"B\n" +
 	"\bRenewals\x126\n" +
-	"\brenewals\x18\x01 \x03(\v2\x1a.lockd.sharding.v1.RenewalR\brenewals\"\xc7\x01\n" +
+	"\brenewals\x18\x01 \x03(\v2\x1a.lockd.sharding.v1.RenewalR\brenewals\"\xff\x01\n" +
 	"\aRenewal\x124\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x1a.lockd.sharding.v1.RenewedR\aoutcome\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12\"\n" +
 	"\rexpires_in_ms\x18\x03 \x01(\x03R\vexpiresInMs\x12,\n" +
 	"\x04lost\x18\x04 \x03(\v2\x18.lockd.lease.v1.LostLockR\x04lost\x12\x1d\n" +
 	"\n" +
-	"lost_count\x18\x05 \x01(\x03R\tlostCount\"\xb2\x02\n" +
+	"lost_count\x18\x05 \x01(\x03R\tlostCount\x126\n" +
+	"\bholdings\x18\x06 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings\"\xb2\x02\n" +
 	"\x04Page\x12.\n" +
 	"\x05locks\x18\x01 \x03(\v2\x18.lockd.lease.v1.LockViewR\x05locks\x121\n" +
 	"\x06leases\x18\x02 \x03(\v2\x19.lockd.lease.v1.LeaseViewR\x06leases\x12\x1e\n" +
@@ -8911,9 +9122,15 @@ const file_shard_proto_rawDesc = "" +
 	"chunkIndex\"O\n" +
 	"\vBackupChunk\x12*\n" +
 	"\x11no_commit_pending\x18\x01 \x01(\bR\x0fnoCommitPending\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"(\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"Z\n" +
 	"\x0eKeepaliveQuery\x12\x16\n" +
-	"\x06leases\x18\x01 \x01(\fR\x06leases*G\n" +
+	"\x06leases\x18\x01 \x01(\fR\x06leases\x120\n" +
+	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\"X\n" +
+	"\x0eHeldLocksQuery\x12\x14\n" +
+	"\x05lease\x18\x01 \x01(\fR\x05lease\x120\n" +
+	"\x05locks\x18\x02 \x03(\v2\x1a.lockd.lease.v1.ReleaseRefR\x05locks\"C\n" +
+	"\tHeldLocks\x126\n" +
+	"\bholdings\x18\x01 \x03(\x0e2\x1a.lockd.sharding.v1.HoldingR\bholdings*G\n" +
 	"\aOutcome\x12\x10\n" +
 	"\fOUTCOME_NONE\x10\x00\x12\x13\n" +
 	"\x0fOUTCOME_PENDING\x10\x01\x12\x15\n" +
@@ -8973,7 +9190,11 @@ const file_shard_proto_rawDesc = "" +
 	"\x11BACKUP_READ_CHUNK\x10\x03\x12\x18\n" +
 	"\x14BACKUP_KEEP_SNAPSHOT\x10\x04\x12\x0e\n" +
 	"\n" +
-	"BACKUP_END\x10\x05B\x18Z\x16lockd/sharding/shardpbb\x06proto3"
+	"BACKUP_END\x10\x05*F\n" +
+	"\aHolding\x12\x13\n" +
+	"\x0fHOLDING_UNKNOWN\x10\x00\x12\x10\n" +
+	"\fHOLDING_HELD\x10\x01\x12\x14\n" +
+	"\x10HOLDING_NOT_HELD\x10\x02B\x18Z\x16lockd/sharding/shardpbb\x06proto3"
 
 var (
 	file_shard_proto_rawDescOnce sync.Once
@@ -8987,8 +9208,8 @@ func file_shard_proto_rawDescGZIP() []byte {
 	return file_shard_proto_rawDescData
 }
 
-var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
+var file_shard_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_shard_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_shard_proto_goTypes = []any{
 	(Outcome)(0),                     // 0: lockd.sharding.v1.Outcome
 	(RefusalReason)(0),               // 1: lockd.sharding.v1.RefusalReason
@@ -8997,275 +9218,286 @@ var file_shard_proto_goTypes = []any{
 	(ChangeState)(0),                 // 4: lockd.sharding.v1.ChangeState
 	(MoveState)(0),                   // 5: lockd.sharding.v1.MoveState
 	(BackupStep)(0),                  // 6: lockd.sharding.v1.BackupStep
-	(*Request)(nil),                  // 7: lockd.sharding.v1.Request
-	(*NewWorkQuery)(nil),             // 8: lockd.sharding.v1.NewWorkQuery
-	(*AcquireQuery)(nil),             // 9: lockd.sharding.v1.AcquireQuery
-	(*ConfirmLeaseQuery)(nil),        // 10: lockd.sharding.v1.ConfirmLeaseQuery
-	(*IdleLeasesQuery)(nil),          // 11: lockd.sharding.v1.IdleLeasesQuery
-	(*FullNotice)(nil),               // 12: lockd.sharding.v1.FullNotice
-	(*AdoptedQuery)(nil),             // 13: lockd.sharding.v1.AdoptedQuery
-	(*Adopted)(nil),                  // 14: lockd.sharding.v1.Adopted
-	(*NodeReport)(nil),               // 15: lockd.sharding.v1.NodeReport
-	(*TableUsage)(nil),               // 16: lockd.sharding.v1.TableUsage
-	(*GroupTotals)(nil),              // 17: lockd.sharding.v1.GroupTotals
-	(*NamespaceSummary)(nil),         // 18: lockd.sharding.v1.NamespaceSummary
-	(*TokenUses)(nil),                // 19: lockd.sharding.v1.TokenUses
-	(*LockQuery)(nil),                // 20: lockd.sharding.v1.LockQuery
-	(*EventsQuery)(nil),              // 21: lockd.sharding.v1.EventsQuery
-	(*LeaseQuery)(nil),               // 22: lockd.sharding.v1.LeaseQuery
-	(*ChangeTTL)(nil),                // 23: lockd.sharding.v1.ChangeTTL
-	(*LocksQuery)(nil),               // 24: lockd.sharding.v1.LocksQuery
-	(*LeasesQuery)(nil),              // 25: lockd.sharding.v1.LeasesQuery
-	(*LockPattern)(nil),              // 26: lockd.sharding.v1.LockPattern
-	(*TransactionQuery)(nil),         // 27: lockd.sharding.v1.TransactionQuery
-	(*RemoteLeaseQuery)(nil),         // 28: lockd.sharding.v1.RemoteLeaseQuery
-	(*TransactionsQuery)(nil),        // 29: lockd.sharding.v1.TransactionsQuery
-	(*WaitsQuery)(nil),               // 30: lockd.sharding.v1.WaitsQuery
-	(*DeadlocksQuery)(nil),           // 31: lockd.sharding.v1.DeadlocksQuery
-	(*NamespacesQuery)(nil),          // 32: lockd.sharding.v1.NamespacesQuery
-	(*Answer)(nil),                   // 33: lockd.sharding.v1.Answer
-	(*Events)(nil),                   // 34: lockd.sharding.v1.Events
-	(*TransactionOutcome)(nil),       // 35: lockd.sharding.v1.TransactionOutcome
-	(*InFlight)(nil),                 // 36: lockd.sharding.v1.InFlight
-	(*InFlightTransaction)(nil),      // 37: lockd.sharding.v1.InFlightTransaction
-	(*InDoubt)(nil),                  // 38: lockd.sharding.v1.InDoubt
-	(*Refusal)(nil),                  // 39: lockd.sharding.v1.Refusal
-	(*Renewals)(nil),                 // 40: lockd.sharding.v1.Renewals
-	(*Renewal)(nil),                  // 41: lockd.sharding.v1.Renewal
-	(*Page)(nil),                     // 42: lockd.sharding.v1.Page
-	(*Deadlocks)(nil),                // 43: lockd.sharding.v1.Deadlocks
-	(*Deadlock)(nil),                 // 44: lockd.sharding.v1.Deadlock
-	(*DeadlockedLease)(nil),          // 45: lockd.sharding.v1.DeadlockedLease
-	(*SystemCommand)(nil),            // 46: lockd.sharding.v1.SystemCommand
-	(*SystemKey)(nil),                // 47: lockd.sharding.v1.SystemKey
-	(*IdempotencyRecord)(nil),        // 48: lockd.sharding.v1.IdempotencyRecord
-	(*FirstAttempt)(nil),             // 49: lockd.sharding.v1.FirstAttempt
-	(*Bootstrap)(nil),                // 50: lockd.sharding.v1.Bootstrap
-	(*GrantPause)(nil),               // 51: lockd.sharding.v1.GrantPause
-	(*ShortenGrantPause)(nil),        // 52: lockd.sharding.v1.ShortenGrantPause
-	(*RaiseLongestTTL)(nil),          // 53: lockd.sharding.v1.RaiseLongestTTL
-	(*LeaseKey)(nil),                 // 54: lockd.sharding.v1.LeaseKey
-	(*CheckpointCountdowns)(nil),     // 55: lockd.sharding.v1.CheckpointCountdowns
-	(*RotateLeaseKey)(nil),           // 56: lockd.sharding.v1.RotateLeaseKey
-	(*ForgetLeaseKey)(nil),           // 57: lockd.sharding.v1.ForgetLeaseKey
-	(*Access)(nil),                   // 58: lockd.sharding.v1.Access
-	(*AccessToken)(nil),              // 59: lockd.sharding.v1.AccessToken
-	(*AccessIssuer)(nil),             // 60: lockd.sharding.v1.AccessIssuer
-	(*AccessGrant)(nil),              // 61: lockd.sharding.v1.AccessGrant
-	(*ChangeAccess)(nil),             // 62: lockd.sharding.v1.ChangeAccess
-	(*Authority)(nil),                // 63: lockd.sharding.v1.Authority
-	(*Invitation)(nil),               // 64: lockd.sharding.v1.Invitation
-	(*InvitationMaker)(nil),          // 65: lockd.sharding.v1.InvitationMaker
-	(*Group)(nil),                    // 66: lockd.sharding.v1.Group
-	(*Node)(nil),                     // 67: lockd.sharding.v1.Node
-	(*AddNode)(nil),                  // 68: lockd.sharding.v1.AddNode
-	(*PlaceReplica)(nil),             // 69: lockd.sharding.v1.PlaceReplica
-	(*PinLeader)(nil),                // 70: lockd.sharding.v1.PinLeader
-	(*LeaderPin)(nil),                // 71: lockd.sharding.v1.LeaderPin
-	(*RetireNode)(nil),               // 72: lockd.sharding.v1.RetireNode
-	(*RegisterNode)(nil),             // 73: lockd.sharding.v1.RegisterNode
-	(*Change)(nil),                   // 74: lockd.sharding.v1.Change
-	(*QueueChange)(nil),              // 75: lockd.sharding.v1.QueueChange
-	(*SetChangeState)(nil),           // 76: lockd.sharding.v1.SetChangeState
-	(*CancelChange)(nil),             // 77: lockd.sharding.v1.CancelChange
-	(*AddGroups)(nil),                // 78: lockd.sharding.v1.AddGroups
-	(*DropGroup)(nil),                // 79: lockd.sharding.v1.DropGroup
-	(*Move)(nil),                     // 80: lockd.sharding.v1.Move
-	(*OpenMove)(nil),                 // 81: lockd.sharding.v1.OpenMove
-	(*EndMove)(nil),                  // 82: lockd.sharding.v1.EndMove
-	(*RingSegment)(nil),              // 83: lockd.sharding.v1.RingSegment
-	(*SystemState)(nil),              // 84: lockd.sharding.v1.SystemState
-	(*SystemApplied)(nil),            // 85: lockd.sharding.v1.SystemApplied
-	(*ChangesQuery)(nil),             // 86: lockd.sharding.v1.ChangesQuery
-	(*Changes)(nil),                  // 87: lockd.sharding.v1.Changes
-	(*JoinRequest)(nil),              // 88: lockd.sharding.v1.JoinRequest
-	(*JoinReply)(nil),                // 89: lockd.sharding.v1.JoinReply
-	(*NodeCertificate)(nil),          // 90: lockd.sharding.v1.NodeCertificate
-	(*MembersQuery)(nil),             // 91: lockd.sharding.v1.MembersQuery
-	(*ChangeMember)(nil),             // 92: lockd.sharding.v1.ChangeMember
-	(*Members)(nil),                  // 93: lockd.sharding.v1.Members
-	(*CheckpointQuery)(nil),          // 94: lockd.sharding.v1.CheckpointQuery
-	(*TransferLeaderQuery)(nil),      // 95: lockd.sharding.v1.TransferLeaderQuery
-	(*CountQuery)(nil),               // 96: lockd.sharding.v1.CountQuery
-	(*Count)(nil),                    // 97: lockd.sharding.v1.Count
-	(*ExportedChunkQuery)(nil),       // 98: lockd.sharding.v1.ExportedChunkQuery
-	(*ExportedChunk)(nil),            // 99: lockd.sharding.v1.ExportedChunk
-	(*BackupQuery)(nil),              // 100: lockd.sharding.v1.BackupQuery
-	(*BackupChunk)(nil),              // 101: lockd.sharding.v1.BackupChunk
-	(*KeepaliveQuery)(nil),           // 102: lockd.sharding.v1.KeepaliveQuery
-	nil,                              // 103: lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	(*leasepb.Command)(nil),          // 104: lockd.lease.v1.Command
-	(*leasepb.Grant)(nil),            // 105: lockd.lease.v1.Grant
-	(*leasepb.EmptyRemoteLease)(nil), // 106: lockd.lease.v1.EmptyRemoteLease
-	(*leasepb.Result)(nil),           // 107: lockd.lease.v1.Result
-	(*leasepb.LockView)(nil),         // 108: lockd.lease.v1.LockView
-	(*leasepb.LeaseView)(nil),        // 109: lockd.lease.v1.LeaseView
-	(*leasepb.Event)(nil),            // 110: lockd.lease.v1.Event
-	(*leasepb.PreparedLock)(nil),     // 111: lockd.lease.v1.PreparedLock
-	(*leasepb.Attempt)(nil),          // 112: lockd.lease.v1.Attempt
-	(*leasepb.HashRange)(nil),        // 113: lockd.lease.v1.HashRange
-	(*leasepb.LockRef)(nil),          // 114: lockd.lease.v1.LockRef
-	(*leasepb.LostLock)(nil),         // 115: lockd.lease.v1.LostLock
-	(*leasepb.Waiter)(nil),           // 116: lockd.lease.v1.Waiter
-	(*leasepb.CopyRecords)(nil),      // 117: lockd.lease.v1.CopyRecords
+	(Holding)(0),                     // 7: lockd.sharding.v1.Holding
+	(*Request)(nil),                  // 8: lockd.sharding.v1.Request
+	(*NewWorkQuery)(nil),             // 9: lockd.sharding.v1.NewWorkQuery
+	(*AcquireQuery)(nil),             // 10: lockd.sharding.v1.AcquireQuery
+	(*ConfirmLeaseQuery)(nil),        // 11: lockd.sharding.v1.ConfirmLeaseQuery
+	(*IdleLeasesQuery)(nil),          // 12: lockd.sharding.v1.IdleLeasesQuery
+	(*FullNotice)(nil),               // 13: lockd.sharding.v1.FullNotice
+	(*AdoptedQuery)(nil),             // 14: lockd.sharding.v1.AdoptedQuery
+	(*Adopted)(nil),                  // 15: lockd.sharding.v1.Adopted
+	(*NodeReport)(nil),               // 16: lockd.sharding.v1.NodeReport
+	(*TableUsage)(nil),               // 17: lockd.sharding.v1.TableUsage
+	(*GroupTotals)(nil),              // 18: lockd.sharding.v1.GroupTotals
+	(*NamespaceSummary)(nil),         // 19: lockd.sharding.v1.NamespaceSummary
+	(*TokenUses)(nil),                // 20: lockd.sharding.v1.TokenUses
+	(*LockQuery)(nil),                // 21: lockd.sharding.v1.LockQuery
+	(*EventsQuery)(nil),              // 22: lockd.sharding.v1.EventsQuery
+	(*LeaseQuery)(nil),               // 23: lockd.sharding.v1.LeaseQuery
+	(*ChangeTTL)(nil),                // 24: lockd.sharding.v1.ChangeTTL
+	(*LocksQuery)(nil),               // 25: lockd.sharding.v1.LocksQuery
+	(*LeasesQuery)(nil),              // 26: lockd.sharding.v1.LeasesQuery
+	(*LockPattern)(nil),              // 27: lockd.sharding.v1.LockPattern
+	(*TransactionQuery)(nil),         // 28: lockd.sharding.v1.TransactionQuery
+	(*RemoteLeaseQuery)(nil),         // 29: lockd.sharding.v1.RemoteLeaseQuery
+	(*TransactionsQuery)(nil),        // 30: lockd.sharding.v1.TransactionsQuery
+	(*WaitsQuery)(nil),               // 31: lockd.sharding.v1.WaitsQuery
+	(*DeadlocksQuery)(nil),           // 32: lockd.sharding.v1.DeadlocksQuery
+	(*NamespacesQuery)(nil),          // 33: lockd.sharding.v1.NamespacesQuery
+	(*Answer)(nil),                   // 34: lockd.sharding.v1.Answer
+	(*Events)(nil),                   // 35: lockd.sharding.v1.Events
+	(*TransactionOutcome)(nil),       // 36: lockd.sharding.v1.TransactionOutcome
+	(*InFlight)(nil),                 // 37: lockd.sharding.v1.InFlight
+	(*InFlightTransaction)(nil),      // 38: lockd.sharding.v1.InFlightTransaction
+	(*InDoubt)(nil),                  // 39: lockd.sharding.v1.InDoubt
+	(*Refusal)(nil),                  // 40: lockd.sharding.v1.Refusal
+	(*Renewals)(nil),                 // 41: lockd.sharding.v1.Renewals
+	(*Renewal)(nil),                  // 42: lockd.sharding.v1.Renewal
+	(*Page)(nil),                     // 43: lockd.sharding.v1.Page
+	(*Deadlocks)(nil),                // 44: lockd.sharding.v1.Deadlocks
+	(*Deadlock)(nil),                 // 45: lockd.sharding.v1.Deadlock
+	(*DeadlockedLease)(nil),          // 46: lockd.sharding.v1.DeadlockedLease
+	(*SystemCommand)(nil),            // 47: lockd.sharding.v1.SystemCommand
+	(*SystemKey)(nil),                // 48: lockd.sharding.v1.SystemKey
+	(*IdempotencyRecord)(nil),        // 49: lockd.sharding.v1.IdempotencyRecord
+	(*FirstAttempt)(nil),             // 50: lockd.sharding.v1.FirstAttempt
+	(*Bootstrap)(nil),                // 51: lockd.sharding.v1.Bootstrap
+	(*GrantPause)(nil),               // 52: lockd.sharding.v1.GrantPause
+	(*ShortenGrantPause)(nil),        // 53: lockd.sharding.v1.ShortenGrantPause
+	(*RaiseLongestTTL)(nil),          // 54: lockd.sharding.v1.RaiseLongestTTL
+	(*LeaseKey)(nil),                 // 55: lockd.sharding.v1.LeaseKey
+	(*CheckpointCountdowns)(nil),     // 56: lockd.sharding.v1.CheckpointCountdowns
+	(*RotateLeaseKey)(nil),           // 57: lockd.sharding.v1.RotateLeaseKey
+	(*ForgetLeaseKey)(nil),           // 58: lockd.sharding.v1.ForgetLeaseKey
+	(*Access)(nil),                   // 59: lockd.sharding.v1.Access
+	(*AccessToken)(nil),              // 60: lockd.sharding.v1.AccessToken
+	(*AccessIssuer)(nil),             // 61: lockd.sharding.v1.AccessIssuer
+	(*AccessGrant)(nil),              // 62: lockd.sharding.v1.AccessGrant
+	(*ChangeAccess)(nil),             // 63: lockd.sharding.v1.ChangeAccess
+	(*Authority)(nil),                // 64: lockd.sharding.v1.Authority
+	(*Invitation)(nil),               // 65: lockd.sharding.v1.Invitation
+	(*InvitationMaker)(nil),          // 66: lockd.sharding.v1.InvitationMaker
+	(*Group)(nil),                    // 67: lockd.sharding.v1.Group
+	(*Node)(nil),                     // 68: lockd.sharding.v1.Node
+	(*AddNode)(nil),                  // 69: lockd.sharding.v1.AddNode
+	(*PlaceReplica)(nil),             // 70: lockd.sharding.v1.PlaceReplica
+	(*PinLeader)(nil),                // 71: lockd.sharding.v1.PinLeader
+	(*LeaderPin)(nil),                // 72: lockd.sharding.v1.LeaderPin
+	(*RetireNode)(nil),               // 73: lockd.sharding.v1.RetireNode
+	(*RegisterNode)(nil),             // 74: lockd.sharding.v1.RegisterNode
+	(*Change)(nil),                   // 75: lockd.sharding.v1.Change
+	(*QueueChange)(nil),              // 76: lockd.sharding.v1.QueueChange
+	(*SetChangeState)(nil),           // 77: lockd.sharding.v1.SetChangeState
+	(*CancelChange)(nil),             // 78: lockd.sharding.v1.CancelChange
+	(*AddGroups)(nil),                // 79: lockd.sharding.v1.AddGroups
+	(*DropGroup)(nil),                // 80: lockd.sharding.v1.DropGroup
+	(*Move)(nil),                     // 81: lockd.sharding.v1.Move
+	(*OpenMove)(nil),                 // 82: lockd.sharding.v1.OpenMove
+	(*EndMove)(nil),                  // 83: lockd.sharding.v1.EndMove
+	(*RingSegment)(nil),              // 84: lockd.sharding.v1.RingSegment
+	(*SystemState)(nil),              // 85: lockd.sharding.v1.SystemState
+	(*SystemApplied)(nil),            // 86: lockd.sharding.v1.SystemApplied
+	(*ChangesQuery)(nil),             // 87: lockd.sharding.v1.ChangesQuery
+	(*Changes)(nil),                  // 88: lockd.sharding.v1.Changes
+	(*JoinRequest)(nil),              // 89: lockd.sharding.v1.JoinRequest
+	(*JoinReply)(nil),                // 90: lockd.sharding.v1.JoinReply
+	(*NodeCertificate)(nil),          // 91: lockd.sharding.v1.NodeCertificate
+	(*MembersQuery)(nil),             // 92: lockd.sharding.v1.MembersQuery
+	(*ChangeMember)(nil),             // 93: lockd.sharding.v1.ChangeMember
+	(*Members)(nil),                  // 94: lockd.sharding.v1.Members
+	(*CheckpointQuery)(nil),          // 95: lockd.sharding.v1.CheckpointQuery
+	(*TransferLeaderQuery)(nil),      // 96: lockd.sharding.v1.TransferLeaderQuery
+	(*CountQuery)(nil),               // 97: lockd.sharding.v1.CountQuery
+	(*Count)(nil),                    // 98: lockd.sharding.v1.Count
+	(*ExportedChunkQuery)(nil),       // 99: lockd.sharding.v1.ExportedChunkQuery
+	(*ExportedChunk)(nil),            // 100: lockd.sharding.v1.ExportedChunk
+	(*BackupQuery)(nil),              // 101: lockd.sharding.v1.BackupQuery
+	(*BackupChunk)(nil),              // 102: lockd.sharding.v1.BackupChunk
+	(*KeepaliveQuery)(nil),           // 103: lockd.sharding.v1.KeepaliveQuery
+	(*HeldLocksQuery)(nil),           // 104: lockd.sharding.v1.HeldLocksQuery
+	(*HeldLocks)(nil),                // 105: lockd.sharding.v1.HeldLocks
+	nil,                              // 106: lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	(*leasepb.ReleaseRef)(nil),       // 107: lockd.lease.v1.ReleaseRef
+	(*leasepb.Command)(nil),          // 108: lockd.lease.v1.Command
+	(*leasepb.Grant)(nil),            // 109: lockd.lease.v1.Grant
+	(*leasepb.EmptyRemoteLease)(nil), // 110: lockd.lease.v1.EmptyRemoteLease
+	(*leasepb.Result)(nil),           // 111: lockd.lease.v1.Result
+	(*leasepb.LockView)(nil),         // 112: lockd.lease.v1.LockView
+	(*leasepb.LeaseView)(nil),        // 113: lockd.lease.v1.LeaseView
+	(*leasepb.Event)(nil),            // 114: lockd.lease.v1.Event
+	(*leasepb.PreparedLock)(nil),     // 115: lockd.lease.v1.PreparedLock
+	(*leasepb.Attempt)(nil),          // 116: lockd.lease.v1.Attempt
+	(*leasepb.HashRange)(nil),        // 117: lockd.lease.v1.HashRange
+	(*leasepb.LockRef)(nil),          // 118: lockd.lease.v1.LockRef
+	(*leasepb.LostLock)(nil),         // 119: lockd.lease.v1.LostLock
+	(*leasepb.Waiter)(nil),           // 120: lockd.lease.v1.Waiter
+	(*leasepb.CopyRecords)(nil),      // 121: lockd.lease.v1.CopyRecords
 }
 var file_shard_proto_depIdxs = []int32{
-	20,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
-	22,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
-	24,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
-	25,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
-	32,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
-	27,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
-	28,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
-	29,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
-	86,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
-	98,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
-	96,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
-	95,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
-	91,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
-	92,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
-	100, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
-	21,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
-	23,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
-	13,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
-	68,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
-	30,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
-	31,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
-	9,   // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
-	12,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
-	10,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
-	11,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
-	94,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
-	8,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
-	104, // 27: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
-	104, // 28: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
-	105, // 29: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
-	106, // 30: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	19,  // 31: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
-	15,  // 32: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
-	17,  // 33: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
-	16,  // 34: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
-	18,  // 35: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
-	18,  // 36: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
-	103, // 37: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
-	26,  // 38: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
-	39,  // 39: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
-	107, // 40: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
-	40,  // 41: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
-	108, // 42: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
-	109, // 43: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
-	42,  // 44: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
-	85,  // 45: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
-	35,  // 46: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
-	36,  // 47: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
-	87,  // 48: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
-	99,  // 49: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
-	97,  // 50: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
-	93,  // 51: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
-	101, // 52: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
-	34,  // 53: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
-	14,  // 54: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
-	43,  // 55: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
-	110, // 56: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
-	0,   // 57: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
-	111, // 58: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
-	112, // 59: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
-	37,  // 60: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
-	38,  // 61: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
-	113, // 62: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
-	114, // 63: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
-	1,   // 64: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
-	41,  // 65: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
-	2,   // 66: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
-	115, // 67: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
-	108, // 68: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
-	109, // 69: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
-	113, // 70: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
-	116, // 71: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
-	44,  // 72: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
-	45,  // 73: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
-	50,  // 74: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
-	73,  // 75: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
-	75,  // 76: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
-	76,  // 77: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
-	78,  // 78: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
-	79,  // 79: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
-	81,  // 80: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
-	82,  // 81: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
-	77,  // 82: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
-	68,  // 83: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
-	69,  // 84: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
-	72,  // 85: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
-	62,  // 86: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
-	56,  // 87: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
-	57,  // 88: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
-	52,  // 89: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
-	53,  // 90: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
-	70,  // 91: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
-	55,  // 92: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
-	47,  // 93: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
-	59,  // 94: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
-	64,  // 95: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
-	66,  // 96: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
-	67,  // 97: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
-	80,  // 98: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
-	58,  // 99: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
-	54,  // 100: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	63,  // 101: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
-	113, // 102: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
-	54,  // 103: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	71,  // 104: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
-	59,  // 105: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
-	61,  // 106: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
-	60,  // 107: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
-	59,  // 108: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
-	61,  // 109: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
-	63,  // 110: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
-	64,  // 111: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
-	60,  // 112: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
-	65,  // 113: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
-	113, // 114: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
-	67,  // 115: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
-	67,  // 116: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
-	3,   // 117: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
-	4,   // 118: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
-	74,  // 119: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
-	4,   // 120: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
-	66,  // 121: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
-	113, // 122: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	5,   // 123: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
-	80,  // 124: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
-	5,   // 125: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
-	66,  // 126: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
-	67,  // 127: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
-	83,  // 128: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
-	74,  // 129: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
-	80,  // 130: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
-	66,  // 131: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
-	67,  // 132: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
-	58,  // 133: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
-	54,  // 134: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
-	63,  // 135: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
-	64,  // 136: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
-	51,  // 137: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
-	48,  // 138: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
-	71,  // 139: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
-	49,  // 140: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
-	74,  // 141: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
-	80,  // 142: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
-	66,  // 143: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
-	67,  // 144: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
-	67,  // 145: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
-	113, // 146: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
-	113, // 147: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
-	113, // 148: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
-	117, // 149: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
-	6,   // 150: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
-	151, // [151:151] is the sub-list for method output_type
-	151, // [151:151] is the sub-list for method input_type
-	151, // [151:151] is the sub-list for extension type_name
-	151, // [151:151] is the sub-list for extension extendee
-	0,   // [0:151] is the sub-list for field type_name
+	21,  // 0: lockd.sharding.v1.Request.lock:type_name -> lockd.sharding.v1.LockQuery
+	23,  // 1: lockd.sharding.v1.Request.lease:type_name -> lockd.sharding.v1.LeaseQuery
+	25,  // 2: lockd.sharding.v1.Request.locks:type_name -> lockd.sharding.v1.LocksQuery
+	26,  // 3: lockd.sharding.v1.Request.leases:type_name -> lockd.sharding.v1.LeasesQuery
+	33,  // 4: lockd.sharding.v1.Request.namespaces:type_name -> lockd.sharding.v1.NamespacesQuery
+	28,  // 5: lockd.sharding.v1.Request.transaction:type_name -> lockd.sharding.v1.TransactionQuery
+	29,  // 6: lockd.sharding.v1.Request.remote_lease:type_name -> lockd.sharding.v1.RemoteLeaseQuery
+	30,  // 7: lockd.sharding.v1.Request.transactions:type_name -> lockd.sharding.v1.TransactionsQuery
+	87,  // 8: lockd.sharding.v1.Request.changes:type_name -> lockd.sharding.v1.ChangesQuery
+	99,  // 9: lockd.sharding.v1.Request.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunkQuery
+	97,  // 10: lockd.sharding.v1.Request.count:type_name -> lockd.sharding.v1.CountQuery
+	96,  // 11: lockd.sharding.v1.Request.transfer_leader:type_name -> lockd.sharding.v1.TransferLeaderQuery
+	92,  // 12: lockd.sharding.v1.Request.members:type_name -> lockd.sharding.v1.MembersQuery
+	93,  // 13: lockd.sharding.v1.Request.change_member:type_name -> lockd.sharding.v1.ChangeMember
+	101, // 14: lockd.sharding.v1.Request.backup:type_name -> lockd.sharding.v1.BackupQuery
+	22,  // 15: lockd.sharding.v1.Request.events:type_name -> lockd.sharding.v1.EventsQuery
+	24,  // 16: lockd.sharding.v1.Request.change_ttl:type_name -> lockd.sharding.v1.ChangeTTL
+	14,  // 17: lockd.sharding.v1.Request.adopted:type_name -> lockd.sharding.v1.AdoptedQuery
+	69,  // 18: lockd.sharding.v1.Request.check_admission:type_name -> lockd.sharding.v1.AddNode
+	31,  // 19: lockd.sharding.v1.Request.waits:type_name -> lockd.sharding.v1.WaitsQuery
+	32,  // 20: lockd.sharding.v1.Request.deadlocks:type_name -> lockd.sharding.v1.DeadlocksQuery
+	10,  // 21: lockd.sharding.v1.Request.acquire:type_name -> lockd.sharding.v1.AcquireQuery
+	13,  // 22: lockd.sharding.v1.Request.full_notice:type_name -> lockd.sharding.v1.FullNotice
+	11,  // 23: lockd.sharding.v1.Request.confirm_lease:type_name -> lockd.sharding.v1.ConfirmLeaseQuery
+	12,  // 24: lockd.sharding.v1.Request.idle_leases:type_name -> lockd.sharding.v1.IdleLeasesQuery
+	95,  // 25: lockd.sharding.v1.Request.checkpoint:type_name -> lockd.sharding.v1.CheckpointQuery
+	9,   // 26: lockd.sharding.v1.Request.new_work:type_name -> lockd.sharding.v1.NewWorkQuery
+	104, // 27: lockd.sharding.v1.Request.held_locks:type_name -> lockd.sharding.v1.HeldLocksQuery
+	107, // 28: lockd.sharding.v1.Request.renewed_locks:type_name -> lockd.lease.v1.ReleaseRef
+	108, // 29: lockd.sharding.v1.NewWorkQuery.command:type_name -> lockd.lease.v1.Command
+	108, // 30: lockd.sharding.v1.AcquireQuery.command:type_name -> lockd.lease.v1.Command
+	109, // 31: lockd.sharding.v1.ConfirmLeaseQuery.grants:type_name -> lockd.lease.v1.Grant
+	110, // 32: lockd.sharding.v1.IdleLeasesQuery.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	20,  // 33: lockd.sharding.v1.Adopted.token_uses:type_name -> lockd.sharding.v1.TokenUses
+	16,  // 34: lockd.sharding.v1.Adopted.report:type_name -> lockd.sharding.v1.NodeReport
+	18,  // 35: lockd.sharding.v1.NodeReport.led_groups:type_name -> lockd.sharding.v1.GroupTotals
+	17,  // 36: lockd.sharding.v1.NodeReport.tables:type_name -> lockd.sharding.v1.TableUsage
+	19,  // 37: lockd.sharding.v1.GroupTotals.largest_namespaces:type_name -> lockd.sharding.v1.NamespaceSummary
+	19,  // 38: lockd.sharding.v1.GroupTotals.oldest_holds:type_name -> lockd.sharding.v1.NamespaceSummary
+	106, // 39: lockd.sharding.v1.TokenUses.last_unix_ms:type_name -> lockd.sharding.v1.TokenUses.LastUnixMsEntry
+	27,  // 40: lockd.sharding.v1.LeasesQuery.patterns:type_name -> lockd.sharding.v1.LockPattern
+	40,  // 41: lockd.sharding.v1.Answer.refusal:type_name -> lockd.sharding.v1.Refusal
+	111, // 42: lockd.sharding.v1.Answer.result:type_name -> lockd.lease.v1.Result
+	41,  // 43: lockd.sharding.v1.Answer.renewals:type_name -> lockd.sharding.v1.Renewals
+	112, // 44: lockd.sharding.v1.Answer.lock:type_name -> lockd.lease.v1.LockView
+	113, // 45: lockd.sharding.v1.Answer.lease:type_name -> lockd.lease.v1.LeaseView
+	43,  // 46: lockd.sharding.v1.Answer.page:type_name -> lockd.sharding.v1.Page
+	86,  // 47: lockd.sharding.v1.Answer.applied:type_name -> lockd.sharding.v1.SystemApplied
+	36,  // 48: lockd.sharding.v1.Answer.outcome:type_name -> lockd.sharding.v1.TransactionOutcome
+	37,  // 49: lockd.sharding.v1.Answer.in_flight:type_name -> lockd.sharding.v1.InFlight
+	88,  // 50: lockd.sharding.v1.Answer.changes:type_name -> lockd.sharding.v1.Changes
+	100, // 51: lockd.sharding.v1.Answer.exported_chunk:type_name -> lockd.sharding.v1.ExportedChunk
+	98,  // 52: lockd.sharding.v1.Answer.count:type_name -> lockd.sharding.v1.Count
+	94,  // 53: lockd.sharding.v1.Answer.members:type_name -> lockd.sharding.v1.Members
+	102, // 54: lockd.sharding.v1.Answer.backup:type_name -> lockd.sharding.v1.BackupChunk
+	35,  // 55: lockd.sharding.v1.Answer.events:type_name -> lockd.sharding.v1.Events
+	15,  // 56: lockd.sharding.v1.Answer.adopted:type_name -> lockd.sharding.v1.Adopted
+	44,  // 57: lockd.sharding.v1.Answer.deadlocks:type_name -> lockd.sharding.v1.Deadlocks
+	105, // 58: lockd.sharding.v1.Answer.held_locks:type_name -> lockd.sharding.v1.HeldLocks
+	114, // 59: lockd.sharding.v1.Events.events:type_name -> lockd.lease.v1.Event
+	0,   // 60: lockd.sharding.v1.TransactionOutcome.outcome:type_name -> lockd.sharding.v1.Outcome
+	115, // 61: lockd.sharding.v1.TransactionOutcome.locks:type_name -> lockd.lease.v1.PreparedLock
+	116, // 62: lockd.sharding.v1.TransactionOutcome.recipients:type_name -> lockd.lease.v1.Attempt
+	38,  // 63: lockd.sharding.v1.InFlight.transactions:type_name -> lockd.sharding.v1.InFlightTransaction
+	39,  // 64: lockd.sharding.v1.InFlight.intents:type_name -> lockd.sharding.v1.InDoubt
+	117, // 65: lockd.sharding.v1.InFlight.ranges:type_name -> lockd.lease.v1.HashRange
+	118, // 66: lockd.sharding.v1.InFlightTransaction.locks:type_name -> lockd.lease.v1.LockRef
+	1,   // 67: lockd.sharding.v1.Refusal.reason:type_name -> lockd.sharding.v1.RefusalReason
+	42,  // 68: lockd.sharding.v1.Renewals.renewals:type_name -> lockd.sharding.v1.Renewal
+	2,   // 69: lockd.sharding.v1.Renewal.outcome:type_name -> lockd.sharding.v1.Renewed
+	119, // 70: lockd.sharding.v1.Renewal.lost:type_name -> lockd.lease.v1.LostLock
+	7,   // 71: lockd.sharding.v1.Renewal.holdings:type_name -> lockd.sharding.v1.Holding
+	112, // 72: lockd.sharding.v1.Page.locks:type_name -> lockd.lease.v1.LockView
+	113, // 73: lockd.sharding.v1.Page.leases:type_name -> lockd.lease.v1.LeaseView
+	117, // 74: lockd.sharding.v1.Page.ranges:type_name -> lockd.lease.v1.HashRange
+	120, // 75: lockd.sharding.v1.Page.holding_waiters:type_name -> lockd.lease.v1.Waiter
+	45,  // 76: lockd.sharding.v1.Deadlocks.deadlocks:type_name -> lockd.sharding.v1.Deadlock
+	46,  // 77: lockd.sharding.v1.Deadlock.leases:type_name -> lockd.sharding.v1.DeadlockedLease
+	51,  // 78: lockd.sharding.v1.SystemCommand.bootstrap:type_name -> lockd.sharding.v1.Bootstrap
+	74,  // 79: lockd.sharding.v1.SystemCommand.register_node:type_name -> lockd.sharding.v1.RegisterNode
+	76,  // 80: lockd.sharding.v1.SystemCommand.queue_change:type_name -> lockd.sharding.v1.QueueChange
+	77,  // 81: lockd.sharding.v1.SystemCommand.set_change_state:type_name -> lockd.sharding.v1.SetChangeState
+	79,  // 82: lockd.sharding.v1.SystemCommand.add_groups:type_name -> lockd.sharding.v1.AddGroups
+	80,  // 83: lockd.sharding.v1.SystemCommand.drop_group:type_name -> lockd.sharding.v1.DropGroup
+	82,  // 84: lockd.sharding.v1.SystemCommand.open_move:type_name -> lockd.sharding.v1.OpenMove
+	83,  // 85: lockd.sharding.v1.SystemCommand.end_move:type_name -> lockd.sharding.v1.EndMove
+	78,  // 86: lockd.sharding.v1.SystemCommand.cancel_change:type_name -> lockd.sharding.v1.CancelChange
+	69,  // 87: lockd.sharding.v1.SystemCommand.add_node:type_name -> lockd.sharding.v1.AddNode
+	70,  // 88: lockd.sharding.v1.SystemCommand.place_replica:type_name -> lockd.sharding.v1.PlaceReplica
+	73,  // 89: lockd.sharding.v1.SystemCommand.retire_node:type_name -> lockd.sharding.v1.RetireNode
+	63,  // 90: lockd.sharding.v1.SystemCommand.change_access:type_name -> lockd.sharding.v1.ChangeAccess
+	57,  // 91: lockd.sharding.v1.SystemCommand.rotate_lease_key:type_name -> lockd.sharding.v1.RotateLeaseKey
+	58,  // 92: lockd.sharding.v1.SystemCommand.forget_lease_key:type_name -> lockd.sharding.v1.ForgetLeaseKey
+	53,  // 93: lockd.sharding.v1.SystemCommand.shorten_grant_pause:type_name -> lockd.sharding.v1.ShortenGrantPause
+	54,  // 94: lockd.sharding.v1.SystemCommand.raise_longest_ttl:type_name -> lockd.sharding.v1.RaiseLongestTTL
+	71,  // 95: lockd.sharding.v1.SystemCommand.pin_leader:type_name -> lockd.sharding.v1.PinLeader
+	56,  // 96: lockd.sharding.v1.SystemCommand.checkpoint_countdowns:type_name -> lockd.sharding.v1.CheckpointCountdowns
+	48,  // 97: lockd.sharding.v1.SystemCommand.idempotency_key:type_name -> lockd.sharding.v1.SystemKey
+	60,  // 98: lockd.sharding.v1.FirstAttempt.token:type_name -> lockd.sharding.v1.AccessToken
+	65,  // 99: lockd.sharding.v1.FirstAttempt.invitation:type_name -> lockd.sharding.v1.Invitation
+	67,  // 100: lockd.sharding.v1.Bootstrap.groups:type_name -> lockd.sharding.v1.Group
+	68,  // 101: lockd.sharding.v1.Bootstrap.nodes:type_name -> lockd.sharding.v1.Node
+	81,  // 102: lockd.sharding.v1.Bootstrap.moves:type_name -> lockd.sharding.v1.Move
+	59,  // 103: lockd.sharding.v1.Bootstrap.access:type_name -> lockd.sharding.v1.Access
+	55,  // 104: lockd.sharding.v1.Bootstrap.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	64,  // 105: lockd.sharding.v1.Bootstrap.authority:type_name -> lockd.sharding.v1.Authority
+	117, // 106: lockd.sharding.v1.GrantPause.ranges:type_name -> lockd.lease.v1.HashRange
+	55,  // 107: lockd.sharding.v1.CheckpointCountdowns.lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	72,  // 108: lockd.sharding.v1.CheckpointCountdowns.pins:type_name -> lockd.sharding.v1.LeaderPin
+	60,  // 109: lockd.sharding.v1.Access.tokens:type_name -> lockd.sharding.v1.AccessToken
+	62,  // 110: lockd.sharding.v1.Access.grants:type_name -> lockd.sharding.v1.AccessGrant
+	61,  // 111: lockd.sharding.v1.Access.issuers:type_name -> lockd.sharding.v1.AccessIssuer
+	60,  // 112: lockd.sharding.v1.ChangeAccess.token:type_name -> lockd.sharding.v1.AccessToken
+	62,  // 113: lockd.sharding.v1.ChangeAccess.grant:type_name -> lockd.sharding.v1.AccessGrant
+	64,  // 114: lockd.sharding.v1.ChangeAccess.authority:type_name -> lockd.sharding.v1.Authority
+	65,  // 115: lockd.sharding.v1.ChangeAccess.invitation:type_name -> lockd.sharding.v1.Invitation
+	61,  // 116: lockd.sharding.v1.ChangeAccess.issuer:type_name -> lockd.sharding.v1.AccessIssuer
+	66,  // 117: lockd.sharding.v1.Invitation.maker:type_name -> lockd.sharding.v1.InvitationMaker
+	117, // 118: lockd.sharding.v1.Group.ranges:type_name -> lockd.lease.v1.HashRange
+	68,  // 119: lockd.sharding.v1.AddNode.node:type_name -> lockd.sharding.v1.Node
+	68,  // 120: lockd.sharding.v1.RegisterNode.node:type_name -> lockd.sharding.v1.Node
+	3,   // 121: lockd.sharding.v1.Change.kind:type_name -> lockd.sharding.v1.ChangeKind
+	4,   // 122: lockd.sharding.v1.Change.state:type_name -> lockd.sharding.v1.ChangeState
+	75,  // 123: lockd.sharding.v1.QueueChange.change:type_name -> lockd.sharding.v1.Change
+	4,   // 124: lockd.sharding.v1.SetChangeState.state:type_name -> lockd.sharding.v1.ChangeState
+	67,  // 125: lockd.sharding.v1.AddGroups.groups:type_name -> lockd.sharding.v1.Group
+	117, // 126: lockd.sharding.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	5,   // 127: lockd.sharding.v1.Move.state:type_name -> lockd.sharding.v1.MoveState
+	81,  // 128: lockd.sharding.v1.OpenMove.move:type_name -> lockd.sharding.v1.Move
+	5,   // 129: lockd.sharding.v1.EndMove.state:type_name -> lockd.sharding.v1.MoveState
+	67,  // 130: lockd.sharding.v1.SystemState.groups:type_name -> lockd.sharding.v1.Group
+	68,  // 131: lockd.sharding.v1.SystemState.nodes:type_name -> lockd.sharding.v1.Node
+	84,  // 132: lockd.sharding.v1.SystemState.ring_segments:type_name -> lockd.sharding.v1.RingSegment
+	75,  // 133: lockd.sharding.v1.SystemState.changes:type_name -> lockd.sharding.v1.Change
+	81,  // 134: lockd.sharding.v1.SystemState.moves:type_name -> lockd.sharding.v1.Move
+	67,  // 135: lockd.sharding.v1.SystemState.system:type_name -> lockd.sharding.v1.Group
+	68,  // 136: lockd.sharding.v1.SystemState.removed:type_name -> lockd.sharding.v1.Node
+	59,  // 137: lockd.sharding.v1.SystemState.access:type_name -> lockd.sharding.v1.Access
+	55,  // 138: lockd.sharding.v1.SystemState.old_lease_keys:type_name -> lockd.sharding.v1.LeaseKey
+	64,  // 139: lockd.sharding.v1.SystemState.authorities:type_name -> lockd.sharding.v1.Authority
+	65,  // 140: lockd.sharding.v1.SystemState.invitations:type_name -> lockd.sharding.v1.Invitation
+	52,  // 141: lockd.sharding.v1.SystemState.grant_pauses:type_name -> lockd.sharding.v1.GrantPause
+	49,  // 142: lockd.sharding.v1.SystemState.idempotency_records:type_name -> lockd.sharding.v1.IdempotencyRecord
+	72,  // 143: lockd.sharding.v1.SystemState.leader_pins:type_name -> lockd.sharding.v1.LeaderPin
+	50,  // 144: lockd.sharding.v1.SystemApplied.first:type_name -> lockd.sharding.v1.FirstAttempt
+	75,  // 145: lockd.sharding.v1.Changes.changes:type_name -> lockd.sharding.v1.Change
+	81,  // 146: lockd.sharding.v1.Changes.moves:type_name -> lockd.sharding.v1.Move
+	67,  // 147: lockd.sharding.v1.Changes.groups:type_name -> lockd.sharding.v1.Group
+	68,  // 148: lockd.sharding.v1.JoinRequest.node:type_name -> lockd.sharding.v1.Node
+	68,  // 149: lockd.sharding.v1.JoinReply.nodes:type_name -> lockd.sharding.v1.Node
+	117, // 150: lockd.sharding.v1.CountQuery.ranges:type_name -> lockd.lease.v1.HashRange
+	117, // 151: lockd.sharding.v1.Count.ranges:type_name -> lockd.lease.v1.HashRange
+	117, // 152: lockd.sharding.v1.ExportedChunkQuery.records_of:type_name -> lockd.lease.v1.HashRange
+	121, // 153: lockd.sharding.v1.ExportedChunk.records:type_name -> lockd.lease.v1.CopyRecords
+	6,   // 154: lockd.sharding.v1.BackupQuery.step:type_name -> lockd.sharding.v1.BackupStep
+	107, // 155: lockd.sharding.v1.KeepaliveQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	107, // 156: lockd.sharding.v1.HeldLocksQuery.locks:type_name -> lockd.lease.v1.ReleaseRef
+	7,   // 157: lockd.sharding.v1.HeldLocks.holdings:type_name -> lockd.sharding.v1.Holding
+	158, // [158:158] is the sub-list for method output_type
+	158, // [158:158] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_shard_proto_init() }
@@ -9303,6 +9535,7 @@ func file_shard_proto_init() {
 		(*Request_IdleLeases)(nil),
 		(*Request_Checkpoint)(nil),
 		(*Request_NewWork)(nil),
+		(*Request_HeldLocks)(nil),
 	}
 	file_shard_proto_msgTypes[26].OneofWrappers = []any{
 		(*Answer_Refusal)(nil),
@@ -9322,6 +9555,7 @@ func file_shard_proto_init() {
 		(*Answer_Events)(nil),
 		(*Answer_Adopted)(nil),
 		(*Answer_Deadlocks)(nil),
+		(*Answer_HeldLocks)(nil),
 	}
 	file_shard_proto_msgTypes[39].OneofWrappers = []any{
 		(*SystemCommand_Bootstrap)(nil),
@@ -9349,8 +9583,8 @@ func file_shard_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_shard_proto_rawDesc), len(file_shard_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   97,
+			NumEnums:      8,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

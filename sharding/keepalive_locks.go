@@ -1,0 +1,56 @@
+package sharding
+
+import (
+	"context"
+
+	"lockd/lease"
+	"lockd/sharding/routing"
+)
+
+// KeepaliveLocks implements the LockKeepaliveService of the REST API.
+func (r *Router) KeepaliveLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) lease.KeepaliveResult {
+	topology, err := r.awaitTopology(ctx)
+	if err != nil {
+		return lease.KeepaliveResult{Lease: id, Err: err}
+	}
+	out := routing.NewKeepaliveResults([]lease.ID{id})
+	b := routing.SplitByGroup(topology.Ring, out)[0]
+	b.Checks = checks
+	if err := r.runRequest(ctx, r.core.NewRequestByHash(b.Hash(), b)); err != nil {
+		b.FailRemaining(err)
+	}
+	return out[0]
+}
+
+// CheckLocks implements the LockKeepaliveService of the REST API. It queries all groups at the same time, without a
+// goroutine for each, because a fleet renews all at once after an outage.
+func (r *Router) CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
+	batches := routing.SplitLockChecks(r.core.Topology().Ring, id, checks)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ended := make(chan *routing.LockCheckBatch, len(batches))
+	var cancels []func()
+	for _, b := range batches {
+		cancels = append(cancels, r.core.Run(r.core.NewRequestByHash(b.Hash(), b), func(err error) {
+			if err != nil {
+				b.FailRemaining(err)
+			}
+			ended <- b
+		}))
+	}
+	// A cancelled query ends immediately. All must have ended before the caller reads the checks.
+	for gone, open := ctx.Done(), len(batches); open > 0; {
+		select {
+		case b := <-ended:
+			open--
+			if b.HasFoundLoss() {
+				cancel()
+			}
+		case <-gone:
+			gone = nil
+			for _, cancelQuery := range cancels {
+				cancelQuery()
+			}
+		}
+	}
+}
