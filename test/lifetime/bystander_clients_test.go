@@ -2,6 +2,8 @@ package lifetime
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +17,8 @@ import (
 type patientUser struct {
 	user
 	ttl time.Duration
+	// spansGroups: it also holds a lock in a second group, and needs both.
+	spansGroups bool
 }
 
 // createPatientUsers returns a user with bystanderTTL for each client and route, and enough users with longTTL that
@@ -30,17 +34,20 @@ func (w *world) createPatientUsers() (users []patientUser) {
 				CommandLine: c.CommandLine(w.t), Addrs: r.addrs, Owner: "bystander/" + string(c) + "/" + r.name,
 				TTL: bystanderTTL, Env: env, Stderr: w.log.Writer(),
 			})
-			users = append(users, patientUser{program{w, c, r, process}.user(), bystanderTTL})
+			users = append(users, patientUser{user: program{w, c, r, process}.user(), ttl: bystanderTTL})
 		}
-		users = append(users, w.patientLeaseUser(r, bystanderTTL))
+		for _, renewal := range slices.Sorted(maps.Keys(renewals)) {
+			users = append(users, w.patientLeaseUser(r, renewal, bystanderTTL))
+		}
 	}
 	for range w.cluster.Nodes {
-		users = append(users, w.patientLeaseUser(w.haproxy.service, longTTL))
+		users = append(users, w.patientLeaseUser(w.haproxy.service, byLease, longTTL))
 	}
 	return users
 }
 
-func (w *world) patientLeaseUser(r route, ttl time.Duration) patientUser {
+// patientLeaseUser returns a user that renews at one of the routes in renewals.
+func (w *world) patientLeaseUser(r route, renewal string, ttl time.Duration) patientUser {
 	rest := client.New(r.addrs...) // with connections of its own
 	take := func(ctx context.Context, locks []string) (grant, error) {
 		l, err := createLease(ctx, rest, r, lockName(locks[0]).Namespace, ttl)
@@ -54,23 +61,27 @@ func (w *world) patientLeaseUser(r route, ttl time.Duration) patientUser {
 			return grant{}, err // the lease expires
 		}
 		var renewer sync.WaitGroup
-		renewer.Go(func() { w.renewOnTime(renewing, l, r, ttl) })
+		renewer.Go(func() {
+			w.renewOnTime(renewing, l, r, ttl, func(ctx context.Context) error {
+				return renewals[renewal](ctx, l, locks[0])
+			})
+		})
 		return grant{tokens, l.isValid, func() error {
 			cancel()
 			renewer.Wait()
 			return l.delete(ctx)
 		}}, nil
 	}
-	return patientUser{user{leaseKind, r.name, take}, ttl}
+	return patientUser{user{leaseKind, r.name + renewal, take}, ttl, renewal == byMultilock}
 }
 
 // renewOnTime follows docs/any-language.md. Nothing else may send requests for the lease meanwhile.
-func (w *world) renewOnTime(ctx context.Context, l *lease, r route, ttl time.Duration) {
+func (w *world) renewOnTime(ctx context.Context, l *lease, r route, ttl time.Duration, renew func(context.Context) error) {
 	const retryPause = 200 * time.Millisecond
 	for next, failures := now(), 0; sleep(ctx, next-now()); {
 		next = now() + ttl/3
 		attempt, cancel := context.WithTimeout(ctx, ttl/6)
-		err := l.renew(attempt, nil)
+		err := renew(attempt)
 		cancel()
 		if err != nil {
 			w.logf("bystander lease/%s: renew at %s: %v", r.name, l.addr, err)
@@ -102,7 +113,7 @@ func (w *world) consulBystander(r route, tiedTo ...string) *bystander {
 		})
 	}
 	return &bystander{
-		patientUser: patientUser{user{consulKind, r.name, take}, bystanderTTL},
+		patientUser: patientUser{user: user{consulKind, r.name, take}, ttl: bystanderTTL},
 		position:    position{namespace: lockName(consulLock).Namespace, tiedTo: tiedTo},
 	}
 }

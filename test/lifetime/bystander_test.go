@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +33,13 @@ func (w *world) startBystanders() {
 
 func (w *world) createBystanders(namespace string) (bystanders []*bystander) {
 	for _, u := range w.patientUsers {
-		p := position{namespace: namespace, needsReadyNode: u.route == w.haproxy.service.name}
+		p := position{namespace: namespace, needsReadyNode: strings.HasPrefix(u.route, w.haproxy.service.name)}
+		if u.spansGroups {
+			p.secondNamespace = lockName(w.locks[1]).Namespace
+			if p.secondNamespace == namespace {
+				p.secondNamespace = lockName(w.locks[2]).Namespace
+			}
+		}
 		bystanders = append(bystanders, &bystander{patientUser: u, position: p})
 	}
 	return bystanders
@@ -89,7 +96,11 @@ func (w *world) standBy(ctx context.Context, b *bystander) {
 // one may stay taken for a while.
 func (w *world) keepLock(ctx context.Context, b *bystander) (judged time.Duration) {
 	lock, t := b.namespace+"/bystander-"+rand.Text()[:8], tenure{asked: now(), ttl: b.ttl, isConsul: b.kind == consulKind}
-	g, err := b.take(w.ctx, []string{lock})
+	locks := []string{lock}
+	if b.secondNamespace != "" {
+		locks = append(locks, b.secondNamespace+"/"+lockName(lock).Lock)
+	}
+	g, err := b.take(w.ctx, locks)
 	if err != nil {
 		w.logf("bystander %s: take %s: %v", b.name(), lock, err)
 		return 0

@@ -37,6 +37,8 @@ const (
 // A position is what a holder depends on.
 type position struct {
 	namespace string
+	// secondNamespace is set for a multi-lock that is renewed by its grant. One node must reach both groups.
+	secondNamespace string
 	// tiedTo lists the nodes that may have the blocking query of Consul's client, which gives up its lock with that
 	// query. It is empty for the other clients, which must find a working node among all.
 	tiedTo []string
@@ -57,6 +59,10 @@ type damage struct {
 func (d damage) connects(a, b string) bool {
 	isCut := slices.Contains(d.cut, [2]string{a, b}) || slices.Contains(d.cut, [2]string{b, a})
 	return !isCut && !slices.Contains(d.down, a) && !slices.Contains(d.down, b)
+}
+
+func (d damage) reachesAny(node string, others []string) bool {
+	return slices.ContainsFunc(others, func(other string) bool { return d.connects(node, other) })
 }
 
 // possibleLeaders returns the voters that are connected to a majority.
@@ -82,11 +88,22 @@ func (d damage) excuseFor(p position) excuse {
 		return noMajority
 	}
 	systemLeaders := d.possibleLeaders(d.systemVoters)
-	reachesSystem := func(node string) bool {
-		return slices.ContainsFunc(systemLeaders, func(leader string) bool { return d.connects(node, leader) })
-	}
+	reachesSystem := func(node string) bool { return d.reachesAny(node, systemLeaders) }
 	if p.needsReadyNode && isKnown && !slices.ContainsFunc(leaders, reachesSystem) {
 		return noConnection
+	}
+	if secondVoters, hasSecond := d.voters[p.secondNamespace]; hasSecond && isKnown {
+		secondLeaders := d.possibleLeaders(secondVoters)
+		if len(secondLeaders) == 0 {
+			return noMajority
+		}
+		canServe := func(node string) bool {
+			isReady := !p.needsReadyNode || reachesSystem(node)
+			return isReady && d.reachesAny(node, leaders) && d.reachesAny(node, secondLeaders)
+		}
+		if !slices.ContainsFunc(d.systemVoters, canServe) {
+			return noConnection
+		}
 	}
 	for _, node := range p.tiedTo {
 		if slices.ContainsFunc(leaders, func(leader string) bool { return !d.connects(node, leader) }) {

@@ -41,6 +41,26 @@ func TestExcuseForDamage(t *testing.T) {
 	}
 }
 
+func TestExcuseForTwoGroups(t *testing.T) {
+	apart := [][2]string{{"a", "c"}, {"a", "d"}, {"a", "e"}, {"b", "c"}, {"b", "d"}, {"b", "e"}}
+	for _, test := range []struct {
+		name string
+		damage
+		want excuse
+	}{
+		{"whole", damage{}, noExcuse},
+		{"second group without a majority", damage{down: []string{"d", "e"}}, noMajority},
+		{"majorities on different sides", damage{cut: apart}, noConnection},
+		{"one link between the sides", damage{cut: apart[1:]}, noExcuse},
+	} {
+		test.voters = map[string][]string{"jobs": {"a", "b", "c"}, "files": {"c", "d", "e"}}
+		test.systemVoters = []string{"a", "b", "c", "d", "e"}
+		if got := test.excuseFor(position{namespace: "jobs", secondNamespace: "files"}); got != test.want {
+			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
 func TestExcuseBehindAService(t *testing.T) {
 	nodes := []string{"a", "b", "c", "d", "e"}
 	for smallerSide, want := range map[[2]string]excuse{{"a", "b"}: noConnection, {"a", "d"}: noExcuse} {

@@ -26,7 +26,8 @@ func crowdClients(w *world) (end func()) {
 			p := program{w, c, r, process}
 			programs = append(programs, p)
 			bystanders = append(bystanders, &bystander{
-				patientUser: patientUser{p.user(), bystanderTTL}, position: position{namespace: lockName(w.locks[1]).Namespace},
+				patientUser: patientUser{user: p.user(), ttl: bystanderTTL},
+				position:    position{namespace: lockName(w.locks[1]).Namespace},
 			})
 		}
 	}

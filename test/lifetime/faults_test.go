@@ -49,6 +49,9 @@ var faults = []fault{
 	lasting("crowds-in-clients", crowdClients, ""),
 	lasting("batch-flood", floodWithBatches, "shortened-ttl"),
 	lasting("keyed-batches", floodWithKeyedBatches, "late-batches"),
+	lasting("long-multilocks", floodWithLongMultilocks, "shortened-ttl"),
+	lasting("wide-multilocks", floodWithWideMultilocks, "late-batches"),
+	lasting("leased-multilocks", floodWithLeasedMultilocks, "withdrawal-after-loss"),
 	{name: "keys-failover-and-move", run: failOverAndMoveKeys},
 	lasting("large-hand-over", handOverLargeGroup, "withdrawal-after-loss"),
 }

@@ -3,6 +3,7 @@ package lifetime
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"sync"
@@ -18,6 +19,7 @@ type lease struct {
 	rest         *client.Client
 	addr         string
 	stopRenewing context.CancelFunc
+	lastGrant    json.RawMessage // the response to the last acquire
 
 	mu         sync.Mutex
 	secret     string
@@ -74,39 +76,54 @@ func (l *lease) isValid() bool {
 
 // renew sends one keepalive. body may change the TTL.
 func (l *lease) renew(ctx context.Context, body any) error {
+	return l.sendKeepalive(ctx, post("/v1/leases/"+l.currentSecret()+"/keepalive", "", body))
+}
+
+func (l *lease) sendKeepalive(ctx context.Context, r client.Request) error {
 	var result api.KeepaliveResult
-	path, sent := "/v1/leases/"+l.currentSecret()+"/keepalive", now()
-	err := l.send(ctx, client.Request{Method: http.MethodPost, Path: path, Body: body}, &result)
+	sent := now()
+	err := l.send(ctx, r, &result)
+	if err == nil {
+		l.noteRenewal(sent, result)
+	}
 	l.mu.Lock()
-	l.isLost = l.isLost || hasCode(err, api.LeaseNotFound) || len(result.Lost) > 0
+	defer l.mu.Unlock()
+	l.isLost = l.isLost || hasCode(err, api.LeaseNotFound) || hasCode(err, api.NotHolder)
+	return err
+}
+
+func (l *lease) noteRenewal(sent time.Duration, result api.KeepaliveResult) {
+	l.mu.Lock()
+	l.isLost = l.isLost || len(result.Lost) > 0
 	if result.Lease != "" {
 		l.secret = result.Lease
 	}
 	l.mu.Unlock()
-	if err == nil {
-		l.extend(sent, result.Validity)
-	}
-	return err
+	l.extend(sent, result.Validity)
 }
 
 // acquire takes one lock, or several at once, and returns their tokens.
 func (l *lease) acquire(ctx context.Context, locks []string) ([]uint64, error) {
 	options, names := api.AcquireOptions{Lease: l.currentSecret(), Wait: lockWait.String()}, lockNames(locks)
+	path, body := names[0].Path()+"/acquire", any(api.AcquireRequest{AcquireOptions: options})
+	if len(names) > 1 {
+		path, body = multilockPath, multilockRequest(options, names)
+	}
+	if err := l.sendKeyed(ctx, path, body, &l.lastGrant); err != nil {
+		return nil, err
+	}
 	var granted api.Grant
+	if err := json.Unmarshal(l.lastGrant, &granted); err != nil {
+		return nil, err
+	}
 	if len(names) == 1 {
-		err := l.sendKeyed(ctx, names[0].Path()+"/acquire", api.AcquireRequest{AcquireOptions: options}, &granted)
-		return []uint64{granted.Token}, err
+		return []uint64{granted.Token}, nil
 	}
-	request := api.MultilockRequest{AcquireOptions: options}
-	for _, name := range names {
-		request.Locks = append(request.Locks, api.RequestedLock{LockName: name})
-	}
-	err := l.sendKeyed(ctx, "/v1/multilock/acquire", request, &granted)
 	var tokens []uint64
 	for _, g := range granted.Grants {
 		tokens = append(tokens, g.Token)
 	}
-	return tokens, err
+	return tokens, nil
 }
 
 // release releases those of the locks that the lease holds, or all its locks if none is named.

@@ -63,3 +63,13 @@ func lockNames(locks []string) (names []api.LockName) {
 	}
 	return names
 }
+
+const multilockPath = "/v1/multilock/acquire"
+
+func multilockRequest(options api.AcquireOptions, names []api.LockName) api.MultilockRequest {
+	request := api.MultilockRequest{AcquireOptions: options}
+	for _, name := range names {
+		request.Locks = append(request.Locks, api.RequestedLock{LockName: name})
+	}
+	return request
+}
