@@ -10,6 +10,7 @@ import (
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/formats"
 	"lockd/sharding/ring"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
@@ -63,7 +64,7 @@ func TestOlderTopologyIsNotAdoptedAgain(t *testing.T) {
 	if err := core.AdoptTopology(old, host); err != nil || len(did) != 0 || core.Topology() != nil {
 		t.Errorf("did %v with an older topology: %v", did, err)
 	}
-	now := &routing.Topology{SystemLogIndex: 10, ClusterFormat: 7, DataGroups: []*shardpb.Group{group(2), {Group: 3, Founders: []uint64{2}, Replicas: []uint64{2}}, group(4)}, LastGroupID: 4, Ring: ring.New(nil), Nodes: nodes}
+	now := &routing.Topology{SystemLogIndex: 10, ClusterFormat: formats.Oldest, DataGroups: []*shardpb.Group{group(2), {Group: 3, Founders: []uint64{2}, Replicas: []uint64{2}}, group(4)}, LastGroupID: 4, Ring: ring.New(nil), Nodes: nodes}
 	if err := core.AdoptTopology(now, host); err != nil || core.Topology() != now {
 		t.Fatal(err)
 	}
