@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/redact"
 )
 
 // ErrHeld is returned when others hold a lock, or wait for it. The error of the
@@ -35,7 +36,7 @@ func newError(status int, body []byte) *Error {
 	e := &Error{}
 	if err := json.Unmarshal(body, &e.Problem); err != nil || e.Code == "" {
 		const most = 200
-		text := hideLanes(hideSecrets(string(body[:min(len(body), 2*most)]))) // a proxy's page may quote the request
+		text := hideLanes(redact.Secrets(string(body[:min(len(body), 2*most)]))) // a proxy may quote the request
 		text = strings.Join(strings.Fields(text[:min(len(text), most)]), " ")
 		e = &Error{api.Problem{Detail: fmt.Sprintf("%d %s: %s", status, http.StatusText(status), text)}}
 	}

@@ -11,12 +11,14 @@ import (
 )
 
 // A program that imports this package or package fence gets the standard library, the
-// packages api and holding, and no other module. That includes the tests: go mod tidy would add their
+// packages api, holding and redact, and no other module. That includes the tests: go mod tidy would add their
 // modules to the go.sum of the program.
 func TestImports(t *testing.T) {
 	checked := 0
-	allowed := []string{"lockd/api", "lockd/client", "lockd/client/fence", "lockd/internal/holding"}
-	for _, dir := range []string{".", "fence", "../api", "../internal/holding"} {
+	allowed := []string{
+		"lockd/api", "lockd/client", "lockd/client/fence", "lockd/internal/holding", "lockd/internal/redact",
+	}
+	for _, dir := range []string{".", "fence", "../api", "../internal/holding", "../internal/redact"} {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf16"
+
+	"lockd/internal/redact"
 )
 
 // Tokens, leases and addresses pass through editors, shells and env files, which add quotes, line ends and byte
@@ -23,7 +25,7 @@ const byteOrderMark = '\ufeff'
 func readTextFile(path string) ([]byte, error) {
 	raw, err := os.ReadFile(path)
 	if failed, ok := errors.AsType[*os.PathError](err); ok {
-		failed.Path = hideSecrets(path) // it may be the secret itself
+		failed.Path = redact.Secrets(path) // it may be the secret itself
 	}
 	var order binary.ByteOrder
 	switch {
@@ -128,9 +130,7 @@ func isAddr(addr string) bool {
 	return !strings.ContainsAny(u.Host, `"'`) && !strings.HasSuffix(u.Host, ":") && !secretPattern.MatchString(u.Host)
 }
 
-// secretPattern matches access tokens, invitations, leases and JWTs.
+// secretPattern matches whole access tokens, invitations, leases and JWTs. It is stricter than redact.Secrets, because
+// a false match would refuse a valid host name.
 var secretPattern = regexp.MustCompile(
 	`lockdj?_[0-9a-v]+_[0-9a-v]{16,}|[0-9a-v]{32}\.[\w-]{22}\b|eyJ[\w-]{8,}\.e[wy][\w.-]+`)
-
-// hideSecrets is for texts of others that become part of an error.
-func hideSecrets(text string) string { return secretPattern.ReplaceAllString(text, "(secret)") }

@@ -40,6 +40,7 @@ import (
 	"lockd/internal/audit"
 	"lockd/internal/founding"
 	"lockd/internal/links"
+	"lockd/internal/redact"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 )
@@ -268,11 +269,11 @@ func (s *Server) replyError(w http.ResponseWriter, r *http.Request, err error) {
 			})
 		}
 	case !isTemporary(err):
-		path := access.HideSecrets(r.URL.Path)
+		path := redact.Secrets(r.URL.Path)
 		s.cfg.Logger.Error().Err(err).Str("method", r.Method).Str("path", path).Msg("unexpected error")
 		err = errors.New("this is a fault of the service; its log has more")
 	case !errors.Is(err, lease.ErrQuotaExceeded):
 		s.cfg.Links.CloseIfCutOff(r.Context(), w.Header())
 	}
-	http.Error(w, access.HideSecrets(err.Error()), status)
+	http.Error(w, redact.Secrets(err.Error()), status)
 }

@@ -16,6 +16,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/oidc"
 	"lockd/internal/pki"
+	"lockd/internal/redact"
 )
 
 const (
@@ -60,7 +61,7 @@ func parseIssuer(name string, req *api.IssuerRequest) (*access.Issuer, error) {
 
 func checkIssuerName(name string) error {
 	switch {
-	case !issuerNamePattern.MatchString(name) || access.HideSecrets(name) != name:
+	case !issuerNamePattern.MatchString(name) || redact.Secrets(name) != name:
 		return invalidField("issuer", `must be a name such as github: a letter and up to 62 letters, digits, ".", "_" or "-"`)
 	case slices.Contains(certificateSchemes, strings.ToLower(name)):
 		return invalidField("issuer", "is a name that begins the URIs of client certificates: choose another one")

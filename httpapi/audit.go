@@ -56,7 +56,7 @@ func (rt *route) handleAudited(x *requestContext, r *http.Request) error {
 		e.Outcome = ProblemCode(err)
 	}
 	if x.auditedResult != nil {
-		e.Result = marshalWithoutSecrets(x.auditedResult)
+		e.Result = marshalForAudit(x.auditedResult)
 	}
 	e.OldFields = rt.deprecatedAuditFields(&e)
 	return err
@@ -86,7 +86,7 @@ func (x *requestContext) auditedRequest(r *http.Request) ([]byte, error) {
 	if len(shown) == 0 {
 		return nil, nil
 	}
-	return marshalWithoutSecrets(shown), nil
+	return marshalForAudit(shown), nil
 }
 
 // auditedValue returns a number or a boolean as the handler reads it, so that its type in the log does not depend on
@@ -105,12 +105,12 @@ func auditedValue(name string, value jsontext.Value) any {
 	return value
 }
 
-func marshalWithoutSecrets(value any) []byte {
+func marshalForAudit(value any) []byte {
 	encoded, err := json.Marshal(value, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
 		panic("an audit line cannot be encoded: " + err.Error()) // cannot happen: the values are strings and valid JSON
 	}
-	return []byte(access.HideSecrets(string(encoded)))
+	return encoded
 }
 
 // auditedTarget returns the names in the path of a request. It cuts off the secret that a
@@ -126,7 +126,7 @@ func (rt *route) auditedTarget(vars pathVars) string {
 	if vars[1] != "" {
 		target += "/" + vars[1]
 	}
-	return access.HideSecrets(target)
+	return target
 }
 
 // countRefusal records the answer to a caller, who may be unknown, if it has the status 401 or

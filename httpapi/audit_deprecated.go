@@ -16,8 +16,8 @@ type auditedGrant struct {
 }
 
 // deprecatedAuditFields returns the fields that programs written for v0.1.0 read from the line with an outcome. They
-// are copied from the entry's target, request and result, whose secrets are already hidden. A malformed request
-// gets none, because its values may have other types than these programs expect.
+// are copied from the entry's target, request and result. A malformed request gets none, because its values may have
+// other types than these programs expect.
 func (rt *route) deprecatedAuditFields(e *audit.Entry) map[string]any {
 	var request struct {
 		Reason string `json:"reason"`

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"regexp"
 	"strings"
 	"time"
 )
@@ -60,14 +59,6 @@ func ParseToken(text string) (id TokenID, hash SecretHash, ok bool) {
 
 // IsToken reports whether a text looks like a token, whole or not.
 func IsToken(text string) bool { return strings.HasPrefix(text, tokenPrefix) }
-
-var secretPattern = regexp.MustCompile(`lockdj?_[0-9a-v]*_[0-9a-v]+`)
-
-// HideSecrets replaces tokens, JWTs and invitations in a text, which a user may have sent in the place
-// of a name.
-func HideSecrets(text string) string {
-	return secretPattern.ReplaceAllString(jwtPattern.ReplaceAllString(text, "(secret)"), "(secret)")
-}
 
 func checksumOf(text string) string {
 	return tokenEncoding.EncodeToString(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE([]byte(text))))

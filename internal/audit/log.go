@@ -4,6 +4,7 @@
 //  1. When Begin has returned without an error, its line is on disk.
 //  2. CountRefusal never waits for a disk, and however many requests are refused, each caller
 //     gets at most one line per minute for each of a bounded number of tokens.
+//  3. Every text of an Entry passes through redact.Secrets, whichever field it is in.
 //
 // The package decides neither which requests are recorded nor who may send them.
 package audit
@@ -12,6 +13,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -19,6 +22,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/internal/printable"
+	"lockd/internal/redact"
 )
 
 // Entry is one line of an audit log. Empty fields are left out.
@@ -43,12 +47,12 @@ type Entry struct {
 func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	text := func(name, value string) {
 		if value != "" {
-			line.Str(name, value)
+			line.Str(name, redact.Secrets(value))
 		}
 	}
 	encoded := func(name string, value []byte) {
 		if len(value) > 0 {
-			line.RawJSON(name, value)
+			line.RawJSON(name, redactJSON(value))
 		}
 	}
 	text("caller", e.Caller)
@@ -66,7 +70,13 @@ func (e *Entry) MarshalZerologObject(line *zerolog.Event) {
 	if e.Count > 0 {
 		line.Int("count", e.Count)
 	}
-	line.Fields(e.OldFields)
+	for _, name := range slices.Sorted(maps.Keys(e.OldFields)) {
+		value := e.OldFields[name]
+		if s, isText := value.(string); isText {
+			value = redact.Secrets(s)
+		}
+		line.Fields([]any{name, value})
+	}
 }
 
 // Log is an audit log, in a file of its own or within the log of the process. A nil *Log records

@@ -6,13 +6,13 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"lockd/internal/access"
 	"lockd/internal/printable"
+	"lockd/internal/redact"
 )
 
 // Warnf prints a warning of one line, without credentials.
 func Warnf(stderr io.Writer, format string, args ...any) {
-	fmt.Fprintf(stderr, "lockd: warning: %s\n", printable.Line(access.HideCredentials(fmt.Sprintf(format, args...))))
+	fmt.Fprintf(stderr, "lockd: warning: %s\n", printable.Line(redact.Secrets(fmt.Sprintf(format, args...))))
 }
 
 // WarnRepeated warns if a flag has lost a value to a later one. It is for flags that look as if they could add up.

@@ -11,6 +11,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"lockd/internal/access"
+	"lockd/internal/redact"
 )
 
 // maxJWTBytes leaves half of a request's header to other fields.
@@ -92,7 +93,7 @@ const maxIDBytes = 128
 
 // id returns the claim jti, fit for a log.
 func (t *parsedJWT) id() string {
-	id := access.HideSecrets(t.claims.ID)
+	id := redact.Secrets(t.claims.ID)
 	return strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "")
 }
 

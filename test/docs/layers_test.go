@@ -29,7 +29,7 @@ var layers = [][]string{
 	},
 	{
 		"docs", "internal/formats", "internal/handshake", "internal/holding", "internal/links", "internal/overload",
-		"internal/printable",
+		"internal/printable", "internal/redact",
 	},
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"lockd/internal/access"
+	"lockd/internal/redact"
 )
 
 // RunFunc runs a command.
@@ -115,7 +115,7 @@ func PrintError(stderr io.Writer, cmd *cobra.Command, err error) {
 	defer w.Close()
 	for line := range strings.Lines(err.Error()) {
 		line = strings.TrimPrefix(line, "lockd: ") // of package client
-		fmt.Fprintf(w, "%s: %s\n", cmd.CommandPath(), SanitizeText(access.HideCredentials(line)))
+		fmt.Fprintf(w, "%s: %s\n", cmd.CommandPath(), SanitizeText(redact.Secrets(line)))
 	}
 	if errors.As(err, new(UsageError)) {
 		fmt.Fprintf(w, "usage: %s\n\"%s --help\" shows the commands and flags.\n", cmd.UseLine(), cmd.CommandPath())

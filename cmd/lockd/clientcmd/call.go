@@ -23,9 +23,9 @@ import (
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
-	"lockd/internal/access"
 	"lockd/internal/cmdline"
 	"lockd/internal/printable"
+	"lockd/internal/redact"
 )
 
 // call is a command that shows or changes something, with the client for it. Its errors tell
@@ -114,7 +114,7 @@ func (c *call) dropBrokenTokenFile(cause error) bool {
 	if slices.ContainsFunc(c.nodes.addrs, isExposed) || c.nodes.checkClient(c.client) != nil {
 		return false
 	}
-	cmdline.Warnf(c.Stderr, "%s; trying with only the lease's secret", access.HideCredentials(cause.Error()))
+	cmdline.Warnf(c.Stderr, "%s; trying with only the lease's secret", redact.Secrets(cause.Error()))
 	return true
 }
 

@@ -17,10 +17,10 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/access"
 	"lockd/internal/cmdline"
 	"lockd/internal/hostleases"
 	"lockd/internal/printable"
+	"lockd/internal/redact"
 )
 
 // hostOutput is the JSON of lockd leases end --host.
@@ -198,7 +198,7 @@ func failureText(result *hostleases.Result) string {
 		return ""
 	}
 	cause, _, _ := strings.Cut(result.Err.Error(), "\n")
-	return access.HideCredentials(strings.TrimPrefix(cause, "lockd: "))
+	return redact.Secrets(strings.TrimPrefix(cause, "lockd: "))
 }
 
 func countedLeases(n int) string { return countedNoun(uint64(n), "lease", "leases") }
