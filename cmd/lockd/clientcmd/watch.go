@@ -25,7 +25,8 @@ import (
 type eventWatch struct {
 	call
 	path     string
-	lastID   string // of the last event that was printed
+	lastID   string // after which the next stream resumes; "" until a stream has sent an id
+	hasBegun bool   // a stream was open, so a gap before the next one can hide events
 	printErr error  // after which there is nothing more to do
 }
 
@@ -72,7 +73,11 @@ const (
 
 var errSilentStream = errors.New("the node does not answer")
 
-// readStream prints events from one node until the connection ends.
+// lostEvent is the data with which a node says that events are missing.
+const lostEvent = `{"type":"lost"}`
+
+// readStream prints events from one node until the connection ends. If it cannot resume the previous stream, it says
+// that events may be missing.
 func (w *eventWatch) readStream(ctx context.Context, node string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -83,19 +88,29 @@ func (w *eventWatch) readStream(ctx context.Context, node string) error {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	defer resp.Body.Close()
+	if w.hasBegun && w.lastID == "" {
+		if w.printErr = w.printEvent(lostEvent); w.printErr != nil {
+			return w.printErr
+		}
+	}
+	w.hasBegun = true
 	lines := bufio.NewScanner(resp.Body)
-	id := ""
+	id, data := "", ""
 	for lines.Scan() {
 		silence.Reset(maxStreamSilence)
 		field, value, _ := strings.Cut(lines.Text(), ": ")
-		switch field {
-		case "id":
+		switch {
+		case field == "id":
 			id = value
-		case "data":
-			if w.printErr = w.printEvent(value); w.printErr != nil {
-				return w.printErr
+		case field == "data":
+			data = value
+		case lines.Text() == "": // only now is the event complete: a stream can break within a line
+			if data != "" {
+				if w.printErr = w.printEvent(data); w.printErr != nil {
+					return w.printErr
+				}
 			}
-			w.lastID = cmp.Or(id, w.lastID)
+			w.lastID, data = cmp.Or(id, w.lastID), ""
 		}
 	}
 	return cmp.Or(context.Cause(ctx), lines.Err(), io.ErrUnexpectedEOF)
@@ -111,7 +126,7 @@ func (w *eventWatch) printEvent(data string) error {
 		return err
 	}
 	if e.Type == "lost" {
-		_, err := fmt.Fprintln(w.Stdout, "some events are missing: the node does not have them any more")
+		_, err := fmt.Fprintln(w.Stdout, "some events may be missing: the stream cannot continue where it stopped")
 		return err
 	}
 	line := fmt.Sprintf("%s  %-9s  %s/%s", e.At.Local().Format(time.DateTime), e.Type, e.Namespace, e.Lock)
