@@ -64,19 +64,19 @@ type acquisition struct {
 
 	key         string
 	nextRequest *time.Timer
-	wantsSpare  *time.Timer     // fires when a second request is due for which the call has no spare yet
-	cut         *time.Timer     // see errCutShort
-	superseded  <-chan error    // by a newer call of the same client
-	hasSpare    bool            // the call may have two requests open
-	turnDone    func()          // ends the turn of a try; nil outside one
-	overshoots  bool            // a request lasts longer than the wait
-	open        []*openRequest  // under the key, the oldest first
-	withdrawal  <-chan struct{} // is closed when the key is withdrawn; nil if there is no withdrawal
-	wasReached  bool            // a node may have got a request
-	refusal     error           // the last one, which names the holders
-	failures    int             // in a row
-	servedAt    time.Duration   // when a node last seemed to have the call in its queue, or the call began
-	lastErr     error           // the last failure
+	wantsSpare  *time.Timer    // fires when a second request is due for which the call has no spare yet
+	cut         *time.Timer    // see errCutShort
+	superseded  <-chan error   // by a newer call of the same client
+	hasSpare    bool           // the call may have two requests open
+	turnDone    func()         // ends the turn of a try; nil outside one
+	overshoots  bool           // a request lasts longer than the wait
+	open        []*openRequest // under the key, the oldest first
+	withdrawal  *undo          // of the key; nil if there is none
+	wasReached  bool           // a node may have got a request
+	refusal     error          // the last one, which names the holders
+	failures    int            // in a row
+	servedAt    time.Duration  // when a node last seemed to have the call in its queue, or the call began
+	lastErr     error          // the last failure
 	lastErrAt   time.Duration
 	nodeErrs    nodeFailures
 
@@ -151,6 +151,8 @@ func (c *Client) acquire(
 	case a.supersedes():
 		ordered := a // only this copy escapes to the heap
 		l, err = ordered.acquireInOrder()
+	case a.reportsWait():
+		l, err = a.tryThenWait()
 	default:
 		l, err = a.attemptInTurn(a.plan)
 	}

@@ -45,6 +45,21 @@ func (a *acquisition) attemptInTurn(plan waitPlan) (*Lock, error) {
 	return a.attempt(plan.rest(c.clock()))
 }
 
+// reportsWait reports whether the call has to find out for whom it waits.
+func (a *acquisition) reportsWait() bool { return a.options.OnWait != nil && a.plan.requestWait > 0 }
+
+// tryThenWait calls OnWait if a try is refused, and then waits. The try keeps its key for as long as the call may last,
+// so the wait begins only when the cluster has said that this key has no grant.
+func (a *acquisition) tryThenWait() (*Lock, error) {
+	l, err := a.attempt(waitPlan{end: a.plan.end})
+	refusal, isRefused := errors.AsType[*Error](err)
+	if !isRefused || !errors.Is(refusal, ErrHeld) || a.generation.err(a.callerCtx) != nil {
+		return l, err
+	}
+	a.options.OnWait(refusal)
+	return a.attemptInTurn(a.plan.rest(a.client.clock()))
+}
+
 // attempt takes the ordinary route with a key of its own.
 func (a *acquisition) attempt(plan waitPlan) (*Lock, error) {
 	ordinary := *a // only this copy escapes to the heap
@@ -54,8 +69,12 @@ func (a *acquisition) attempt(plan waitPlan) (*Lock, error) {
 		return l, err
 	}
 	select {
-	case <-ordinary.withdrawal: // or the try could be refused because of the call's own grant
-		return a.attempt(waitPlan{end: plan.end})
+	case <-ordinary.withdrawal.done: // or the try could be refused because of the call's own grant
+		l, err := a.attempt(waitPlan{end: plan.end})
+		if errors.Is(err, ErrHeld) && !ordinary.withdrawal.hasSucceeded.Load() {
+			return nil, a.unknownOutcome(err)
+		}
+		return l, err
 	case <-a.callerCtx.Done():
 	case <-a.generation.ctx.Done():
 	}

@@ -17,9 +17,9 @@ const maxBatchedNameBytes = 128 + 512
 // isBatchable reports whether a batch can carry the acquisition. A name that is too long could get the whole batch
 // refused, and JSON would turn one that is not UTF-8 into the name of another lock. Pools could make the body too
 // large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
-// own terms.
+// own terms. A refusal in a batch does not name the holders for OnWait.
 func (a *acquisition) isBatchable() bool {
-	if a.wantsAny() {
+	if a.wantsAny() || a.reportsWait() {
 		return false
 	}
 	want := &a.wants[0]

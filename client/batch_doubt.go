@@ -18,10 +18,10 @@ import (
 // itself. Such a call is in doubt. If it meets a holder that may be itself, it undoes its operation: the lane's replay
 // reveals the grant, and the client releases it. If that fails, the call reports an unknown outcome, never ErrHeld.
 
-// undo is the background work that releases what a batch has granted to callers who have left it.
+// undo is the background work that releases what a batch or a key was granted after its callers have left it.
 type undo struct {
 	done         chan struct{}
-	hasSucceeded atomic.Bool // no such grant remains, and no copy of the batch can make one
+	hasSucceeded atomic.Bool // no such grant remains, and no copy of the request can make one
 }
 
 // startUndo runs work, which reports whether it has succeeded. Close waits for it.
@@ -68,7 +68,7 @@ func (call *batchCall) doubt() func() *undo {
 	switch {
 	case call.hasResult || call.batch == nil:
 		return nil
-	case call.isInDoubt:
+	case call.isInDoubt && call.batch.undoByReplay == nil:
 		return failedUndo
 	}
 	return call.batch.undoByReplay
@@ -79,6 +79,7 @@ func (c *Client) undoBatch(sent *batch) bool {
 	results := c.replay(sent)
 	var releases sync.WaitGroup
 	var hasFailed atomic.Bool
+	hasFailed.Store(c.mayBeForgotten(sent)) // the results may then be those of a second effect
 	for i, call := range sent.calls {
 		switch result := results[i]; {
 		case call.hasResult || call.operation.Op != api.BatchAcquire: // a grant among these is in use
@@ -96,13 +97,23 @@ func (c *Client) undoBatch(sent *batch) bool {
 	return !hasFailed.Load()
 }
 
+// mayBeForgotten reports whether a batch is so old that the cluster could apply it again.
+func (c *Client) mayBeForgotten(sent *batch) bool { return c.clock()-sent.firstSentAt >= laneTimeout }
+
 // replay sends a finished batch again, and returns the final result of each call, or nil where none has come in time.
+//
+// An outage can outlast laneTimeout and end with the batch being applied. Only a replay then frees the lock, so an old
+// batch is sent too, unless a caller has got the result of an acquire. If the cluster has forgotten the lane, a second
+// effect is harmless: each release names its token, and undoBatch releases every grant.
 func (c *Client) replay(sent *batch) []*api.BatchResult {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
 	results, request := make([]*api.BatchResult, len(sent.calls)), c.newBatchRequest(sent)
 	node := c.nodes.choose(c.clock(), "", nil)
-	for sends := 1; ctx.Err() == nil && c.clock()-sent.firstSentAt < laneTimeout; sends++ {
+	isPartlyUsed := slices.ContainsFunc(sent.calls, func(call *batchCall) bool {
+		return call.hasResult && call.operation.Op == api.BatchAcquire
+	})
+	for sends := 1; ctx.Err() == nil && !(isPartlyUsed && c.mayBeForgotten(sent)); sends++ {
 		response := c.sendBatchTo(ctx, node, request, sent.calls)
 		for i := range response.results {
 			if response.err == nil && response.results[i].IsFinal() {
@@ -122,6 +133,9 @@ func (c *Client) replay(sent *batch) []*api.BatchResult {
 func (a *acquisition) acquireInDoubt() (*Lock, error) {
 	// A request that waits would not reveal the holder until its wait is over.
 	l, err := a.attempt(waitPlan{end: a.plan.end})
+	if l != nil && !l.isExclusive {
+		a.doubt() // the batch's grant may stand beside this one, and keep others out
+	}
 	if !errors.Is(err, ErrHeld) {
 		return l, err
 	}

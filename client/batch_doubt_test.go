@@ -173,8 +173,31 @@ func TestGrantOfAnAbandonedLaneIsNoRefusal(t *testing.T) {
 	})
 }
 
-// The cluster may have forgotten the lane, and would then refuse the copy because of the original.
-func TestOldBatchIsNotReplayed(t *testing.T) {
+// An outage outlasts the lane, and hides that the batch is applied.
+func TestLockDoesNotWaitBehindItsOwnGrantAfterALongOutage(t *testing.T) {
+	for name, failure := range map[string]any{"no response": errConnection, "no leader": noLeader} {
+		t.Run(name, func(t *testing.T) {
+			withWaits(t, func(t *testing.T, c *Client, f *batchCluster) {
+				const outage = 5 * laneTimeout
+				f.scriptSends(appliedBut(failure), applied)
+				respond := f.answer
+				f.answer = func(r *fakeRequest) any {
+					if f.elapsed() < outage && len(f.all()) > 1 {
+						return failure
+					}
+					return respond(r)
+				}
+				c.TTL, c.MaxWait = time.Hour, outage+time.Minute
+				if l, err := c.Lock(t.Context(), Exclusive("a/x")); err != nil || l.Token() != f.tokenOf("a/x") {
+					t.Errorf("got %v, and the holder %d", err, f.tokenOf("a/x"))
+				}
+			})
+		})
+	}
+}
+
+// The cluster may have forgotten the lane, and then refuses the copy because of the original.
+func TestReplayOfAnOldBatchProvesNothing(t *testing.T) {
 	withWaits(t, func(t *testing.T, c *Client, f *batchCluster) {
 		respond := f.answer
 		f.answer = func(r *fakeRequest) any {
@@ -184,10 +207,46 @@ func TestOldBatchIsNotReplayed(t *testing.T) {
 			return respond(r)
 		}
 		c.MaxWait = 2 * laneTimeout
-		f.scriptSends(retriedWithoutLeader, applied)
-		if _, err := c.Lock(t.Context(), Exclusive("a/x")); codeOf(err) != api.OutcomeUnknown || len(f.batches()) != 1 {
-			t.Errorf("got %v after %d sends", err, len(f.batches()))
+		f.scriptSends(retriedWithoutLeader, func(_ *batchCluster, _ *fakeRequest, b *api.BatchRequest) any {
+			return failAll(b, api.LockHeld)
+		})
+		if _, err := c.Lock(t.Context(), Exclusive("a/x")); codeOf(err) != api.OutcomeUnknown {
+			t.Errorf("got %v, want an unknown outcome", err)
 		}
+	})
+}
+
+// A second effect of an acquire whose caller has its result would be a grant that nobody releases.
+func TestOldBatchWithAResultIsNotReplayed(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		acquire := api.BatchOperation{Op: api.BatchAcquire}
+		sent := &batch{
+			queue: &batchQueue{}, lane: &lane{}, firstSentAt: c.clock(),
+			calls: []*batchCall{{operation: acquire, hasResult: true}, {operation: acquire}},
+		}
+		time.Sleep(laneTimeout)
+		if c.undoBatch(sent) || len(f.all()) > 0 {
+			t.Errorf("the undo has succeeded, or sent %d requests", len(f.all()))
+		}
+	})
+}
+
+// A shared lock is granted again, so no refusal reveals the first grant.
+func TestHiddenSharedGrantIsReleased(t *testing.T) {
+	withBatches(t, func(t *testing.T, c *Client, f *batchCluster) {
+		f.scriptSends(retriedWithoutLeader, applied)
+		respond := f.answer
+		f.answer = func(r *fakeRequest) any {
+			if r.isFor("acquire") {
+				return grantFor(DefaultTTL)
+			}
+			return respond(r)
+		}
+		if _, err := c.Lock(t.Context(), Shared("a/x")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(cleanupTimeout)
+		f.wantAllFree() // the fake knows only the batch's grant
 	})
 }
 

@@ -315,6 +315,7 @@ func (b *batcher) abandon(sent *batch, now time.Duration) {
 	if sent.waiting > 0 || sent.wasFailedByProxy {
 		b.pausedUntil = now + refusedBatchPause // a proxy may drop or fail all requests to the route
 	}
+	b.keepForReplay(sent)
 	sent.finish(true)
 }
 

@@ -15,6 +15,12 @@ type Options struct {
 	TTL      time.Duration
 	Hold     time.Duration
 	MaxWait  time.Duration // only for LockWith
+	// OnWait, if set, is called once before the call joins the queue, with the refusal that names the holders. That
+	// costs a request. A superseding call never calls it.
+	//
+	// Use it instead of TryLock followed by Lock. If TryLock gives up during an outage, its request may still be
+	// granted, and Lock would then wait behind that grant for a whole TTL.
+	OnWait func(refusal *Error)
 }
 
 // LockWith is Lock with options for this call.

@@ -119,7 +119,7 @@ func (a *acquisition) acquireInOrder() (*Lock, error) {
 		end()
 	} else {
 		a.client.cleanups.Go(func() {
-			<-a.withdrawal
+			<-a.withdrawal.done
 			end()
 		})
 	}

@@ -27,13 +27,12 @@ func (a *acquisition) giveUp(err error) error {
 	if !a.wasReached && len(a.open) == 0 {
 		return err // no node knows the key
 	}
-	done := make(chan struct{})
-	a.withdrawal = done
-	a.client.cleanups.Go(func() {
-		defer close(done)
+	a.withdrawal = a.client.startUndo(func() bool {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(a.callerCtx), cleanupTimeout)
 		defer cancel()
-		_ = a.withdraw(ctx) // ObserveCall has the failures, and the lease ends by itself
+		// ObserveCall has the failures, and the lease ends by itself. A refusal shows that the key has no grant.
+		err := a.withdraw(ctx)
+		return err == nil || !isRetryable(err)
 	})
 	return err
 }

@@ -2353,8 +2353,7 @@ class _Wait(_CallerJob):
     def handle_outcome(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, _CutShort):
             # Before the withdrawal has ended, a try could be refused because of the call's own grant.
-            plan = _WaitPlan(self.end, self.end)
-            self.acquisition.on_settled.append(self.guarded(lambda: self.attempt(plan, self.handle_outcome)))
+            self.acquisition.on_settled.append(self.guarded(self.try_after_withdrawal))
             return
         if isinstance(outcome, Exception):
             self.finish(outcome)
@@ -2362,6 +2361,16 @@ class _Wait(_CallerJob):
         self.grant = _Grant(self.client, self.want, *outcome, self.user)
         self.client._keep(self.grant, self.engine)
         self.finish(self.grant)
+
+    def try_after_withdrawal(self) -> None:
+        on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
+        self.attempt(_WaitPlan(self.end, self.end), on_done)
+
+    def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
+        if isinstance(outcome, LockHeld):
+            text = "a response may have been lost, so the holder may be this call: %s" % outcome
+            outcome = LockdError(text, {"code": "outcome_unknown"})
+        self.handle_outcome(outcome)
 
     def join_line(self) -> None:
         name = self.want.names[0]
@@ -2540,6 +2549,7 @@ class _Acquisition(_Job):
         self.node_failures = {}  # by _Node: its last error
         self.closed_answers = 0  # in a row: see is_cluster_closed
         self.is_settled = False  # it is done, and withdrawn if need be
+        self.may_have_grant = False  # its withdrawal has failed
         self.on_settled = []
 
     @property
@@ -2736,8 +2746,9 @@ class _Acquisition(_Job):
         super().finish(outcome)
         self.settle(None)
 
-    def settle(self, _: object) -> None:
+    def settle(self, outcome: object) -> None:
         """If a withdrawal has failed, a grant of the key expires."""
+        self.may_have_grant = isinstance(outcome, LockdError) and outcome._is_retryable
         self.is_settled = True
         self.client._end_cleanup(self)
         while self.on_settled:

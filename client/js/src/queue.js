@@ -3,7 +3,7 @@
 const { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry } = require("./acquire");
 const { seatOf } = require("./any");
 const { now } = require("./clock");
-const { LockHeldError } = require("./errors");
+const { LockdError, LockHeldError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { withTimeout } = require("./signals");
 const { WaitPlan } = require("./wait-plan");
@@ -45,8 +45,14 @@ async function acquireInTurn(environment, want, signal) {
       if (reason !== CUT_SHORT) {
         throw reason;
       }
-      await acquisition.withdrawal; // or the try could be refused because of the call's own grant
-      return tryInTurn(environment, want, end, signal);
+      const failure = await acquisition.withdrawal; // or the try could be refused because of the call's own grant
+      return tryInTurn(environment, want, end, signal).catch((error) => {
+        if (failure && error instanceof LockHeldError) {
+          const doubt = "a response may have been lost, so the holder may be this call";
+          throw new LockdError(`${error.message}; ${doubt}`, { code: "outcome_unknown" });
+        }
+        throw error;
+      });
     });
   } finally {
     crowd.waits--;

@@ -52,6 +52,7 @@ class _Acquisition(_Job):
         self.node_failures = {}  # by _Node: its last error
         self.closed_answers = 0  # in a row: see is_cluster_closed
         self.is_settled = False  # it is done, and withdrawn if need be
+        self.may_have_grant = False  # its withdrawal has failed
         self.on_settled = []
 
     @property
@@ -248,8 +249,9 @@ class _Acquisition(_Job):
         super().finish(outcome)
         self.settle(None)
 
-    def settle(self, _: object) -> None:
+    def settle(self, outcome: object) -> None:
         """If a withdrawal has failed, a grant of the key expires."""
+        self.may_have_grant = isinstance(outcome, LockdError) and outcome._is_retryable
         self.is_settled = True
         self.client._end_cleanup(self)
         while self.on_settled:

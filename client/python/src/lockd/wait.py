@@ -103,8 +103,7 @@ class _Wait(_CallerJob):
     def handle_outcome(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, _CutShort):
             # Before the withdrawal has ended, a try could be refused because of the call's own grant.
-            plan = _WaitPlan(self.end, self.end)
-            self.acquisition.on_settled.append(self.guarded(lambda: self.attempt(plan, self.handle_outcome)))
+            self.acquisition.on_settled.append(self.guarded(self.try_after_withdrawal))
             return
         if isinstance(outcome, Exception):
             self.finish(outcome)
@@ -112,6 +111,16 @@ class _Wait(_CallerJob):
         self.grant = _Grant(self.client, self.want, *outcome, self.user)
         self.client._keep(self.grant, self.engine)
         self.finish(self.grant)
+
+    def try_after_withdrawal(self) -> None:
+        on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
+        self.attempt(_WaitPlan(self.end, self.end), on_done)
+
+    def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
+        if isinstance(outcome, LockHeld):
+            text = "a response may have been lost, so the holder may be this call: %s" % outcome
+            outcome = LockdError(text, {"code": "outcome_unknown"})
+        self.handle_outcome(outcome)
 
     def join_line(self) -> None:
         name = self.want.names[0]
