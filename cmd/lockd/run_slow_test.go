@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// When its first attempt has failed for ten seconds, lockd run says why and continues to wait.
+// When its request has failed for some seconds, lockd run says why and continues to wait.
 func TestRunReportsThatItWaitsForTheCluster(t *testing.T) {
 	t.Parallel()
 	var hasMajority atomic.Bool
@@ -19,7 +19,7 @@ func TestRunReportsThatItWaitsForTheCluster(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	waitForLine(t, stderr, "waiting for nightly: no leader answers")
+	waitForLine(t, stderr, "no leader answers")
 	hasMajority.Store(true)
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)

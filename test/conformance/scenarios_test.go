@@ -27,6 +27,10 @@ type scenario struct {
 var scenarios = []scenario{
 	{name: "contention", run: contention},
 	{name: "lost-acquire-response", run: lostAcquireResponse},
+	{name: "outage-hides-grant", run: outageHidesGrant},
+	{name: "outage-hides-multilock", run: outageHidesMultilock},
+	{name: "outage-hides-any", run: outageHidesAny},
+	{name: "withdrawal-fails", run: withdrawalFails},
 	{name: "lost-keepalive-responses", run: lostKeepaliveResponses},
 	{name: "mostly-failing-balancer", run: mostlyFailingBalancer, isForLibraries: true},
 	{name: "lost-release", run: lostRelease},

@@ -69,14 +69,8 @@ func warnOfQuotedList(line *cli.Call, names []string) {
 func (o *lockOptions) lockAny(
 	ctx context.Context, c *client.Client, names []string, report func(string),
 ) (*client.Lock, error) {
-	want := client.AnyOf(names...)
-	l, err := c.TryLock(ctx, want)
-	_, isRefused := errors.AsType[*client.Error](err)
-	if err == nil || o.noWait || isRefused && !errors.Is(err, client.ErrHeld) && !isRetryable(err) {
-		return l, explainAllHeld(err)
-	}
-	report(fmt.Sprintf("waiting: %v", explainAllHeld(err)))
-	l, err = c.Lock(ctx, want)
+	lock := o.lockFunc(c, func(refusal *client.Error) { report(fmt.Sprintf("waiting: %v", explainAllHeld(refusal))) })
+	l, err := lock(ctx, client.AnyOf(names...))
 	return l, explainAllHeld(err)
 }
 

@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -11,27 +10,21 @@ import (
 	"lockd/client"
 )
 
-// lockLatest takes one lock with --latest. It does not begin with a try: the wait would then have a second key, which
-// counts as the newest request, and cancels a job that has arrived in between.
-func (o *lockOptions) lockLatest(
-	ctx context.Context, c *client.Client, name string, report func(string),
-) (*client.Lock, error) {
+// reportQueue reports for whom a call with --latest waits, unless stop is called first. Such a call does not begin
+// with a try: the wait would then have a second key, which counts as the newest request, and cancels a job that has
+// arrived in between.
+func reportQueue(ctx context.Context, c *client.Client, name string, report func(string)) (stop func()) {
 	var reporter sync.WaitGroup
-	defer reporter.Wait()
-	reporting, stop := context.WithCancel(ctx)
-	defer stop()
+	ctx, cancel := context.WithCancel(ctx)
 	reporter.Go(func() {
-		if reason := awaitQueue(reporting, c, name); reporting.Err() == nil {
+		if reason := awaitQueue(ctx, c, name); ctx.Err() == nil {
 			report(fmt.Sprintf("waiting for %s: %v", name, reason))
 		}
 	})
-	wants := []client.Want{o.want(name)}
-	l, err := lockWithOptionalSlots(ctx, c.Lock, wants)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == api.ModeConflict && o.limit > 0 {
-		wants[0].Resize = true // as in lock
-		return lockWithOptionalSlots(ctx, c.Lock, wants)
+	return func() {
+		cancel()
+		reporter.Wait()
 	}
-	return l, err
 }
 
 // awaitQueue waits until a lock has a queue, and returns the refusal that a try would get, or why it cannot tell.

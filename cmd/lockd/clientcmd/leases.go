@@ -217,29 +217,40 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	if o.anyOne {
 		return o.lockAny(ctx, c, names, report)
 	}
-	if o.latest && len(names) == 1 {
-		return o.lockLatest(ctx, c, names[0], report)
+	if o.latest {
+		defer reportQueue(ctx, c, names[0], report)()
 	}
 	wants := make([]client.Want, len(names))
 	for i, name := range names {
 		wants[i] = o.want(name)
 	}
-	l, err := lockWithOptionalSlots(ctx, c.TryLock, wants)
+	hasWaited := false
+	lock := o.lockFunc(c, func(refusal *client.Error) {
+		hasWaited = true
+		report(fmt.Sprintf("waiting for %s: %v", strings.Join(names, ", "), refusal))
+	})
+	l, err := lockWithOptionalSlots(ctx, lock, wants)
 	refusal, isRefused := errors.AsType[*client.Error](err)
-	if isRefused && refusal.Code == api.ModeConflict && o.limit > 0 && len(wants) == 1 {
+	if isRefused && refusal.Code == api.ModeConflict && o.limit > 0 && len(wants) == 1 && !hasWaited {
 		// The holders have started with another --limit. The latest one counts.
 		wants[0].Resize = true
-		l, err = lockWithOptionalSlots(ctx, c.TryLock, wants)
-		refusal, isRefused = errors.AsType[*client.Error](err)
+		return lockWithOptionalSlots(ctx, lock, wants)
 	}
-	if err == nil || o.noWait || isRefused && !errors.Is(err, client.ErrHeld) && !isRetryable(err) {
-		return l, err
+	return l, err
+}
+
+// lockFunc acquires locks, as client.Client.Lock and TryLock do.
+type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
+
+// lockFunc returns the one call that acquires the locks. A second call may follow only a refusal: after an unknown
+// outcome, it could wait behind the grant of the first.
+func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
+	if o.noWait {
+		return c.TryLock
 	}
-	if isRefused {
-		err = refusal // without the names of the locks
+	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
+		return c.LockWith(ctx, client.Options{OnWait: onWait}, wants...)
 	}
-	report(fmt.Sprintf("waiting for %s: %v", strings.Join(names, ", "), err))
-	return lockWithOptionalSlots(ctx, c.Lock, wants)
 }
 
 func (o *lockOptions) want(name string) client.Want {
@@ -260,9 +271,7 @@ func (o *lockOptions) want(name string) client.Want {
 
 // lockWithOptionalSlots calls lock. If the cluster cannot give the slots of --limit, because it is older or the permits
 // are too many, it removes them from wants and calls lock again. A request with another fault is refused again.
-func lockWithOptionalSlots(
-	ctx context.Context, lock func(context.Context, ...client.Want) (*client.Lock, error), wants []client.Want,
-) (*client.Lock, error) {
+func lockWithOptionalSlots(ctx context.Context, lock lockFunc, wants []client.Want) (*client.Lock, error) {
 	l, err := lock(ctx, wants...)
 	refusal, isRefused := errors.AsType[*client.Error](err)
 	if !isRefused || refusal.Status != http.StatusBadRequest || !wants[0].Slots {
