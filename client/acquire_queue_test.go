@@ -52,7 +52,8 @@ func TestRefusalAfterAFailedWithdrawalIsAnUnknownOutcome(t *testing.T) {
 			return hang()
 		}
 		c.MaxWait = 5 * time.Second
-		if _, err := c.Lock(t.Context(), Exclusive("a/x")); codeOf(err) != api.OutcomeUnknown || errors.Is(err, ErrHeld) {
+		_, err := c.Lock(t.Context(), Exclusive("a/x"))
+		if codeOf(err) != api.OutcomeUnknown || errors.Is(err, ErrHeld) {
 			t.Errorf("got %v, want an unknown outcome", err)
 		}
 	})

@@ -28,8 +28,8 @@ type lane struct {
 // lanePattern matches the id of a lane.
 var lanePattern = regexp.MustCompile(`[A-Z2-7]{26,}`)
 
-// hideLanes hides this client's lanes in a text that may quote a batch. redact.Secrets cannot: a lane has no fixed form,
-// and elsewhere this pattern would hide ordinary names.
+// hideLanes hides this client's lanes in a text that may quote a batch. redact.Secrets cannot: a lane has no fixed
+// form, and elsewhere this pattern would hide ordinary names.
 func hideLanes(text string) string { return lanePattern.ReplaceAllString(text, "(secret)") }
 
 // batch is a request that is sent unchanged until each of its calls is settled.

@@ -30,7 +30,8 @@ func TestAuditLogHidesMisplacedSecrets(t *testing.T) {
 		}
 		lines := file.lines()
 		log := fmt.Sprint(lines)
-		if len(lines) != 2*len(requests) || strings.Contains(log, hidden) || !strings.Contains(log, "host:80 token:al@") {
+		isWhole := len(lines) == 2*len(requests) && strings.Contains(log, "host:80 token:al@")
+		if !isWhole || strings.Contains(log, hidden) {
 			t.Errorf("the audit log has %d lines: %s", len(lines), log)
 		}
 	}
