@@ -4,9 +4,21 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
+	"strings"
+	"time"
 
+	"lockd/api"
 	"lockd/consensus"
 	"lockd/internal/founding"
+	"lockd/sharding/routing"
+)
+
+const (
+	// awaitedPoll is the time between two looks at the missing members. Nodes that start together log nothing.
+	awaitedPoll = 2 * time.Second
+	// awaitedReminder is the time after which the log names the same missing members again.
+	awaitedReminder = time.Minute
 )
 
 // observeForeignCalls returns an observer that also passes the calls of other clusters to the guard.
@@ -38,5 +50,46 @@ func (n *Node) watchForEarlierCluster(ctx context.Context) {
 	}
 	if err != nil {
 		n.cfg.Fatal(err)
+	}
+}
+
+// awaitedMembers returns the members for which this node waits before it creates a cluster (R34).
+func (r *Router) awaitedMembers() []routing.Member {
+	if !r.mayFound || r.core.AdoptedTopology.Current() != nil {
+		return nil
+	}
+	return r.core.system.AwaitedMembers(r.core.Requests)
+}
+
+// noClusterError says why this node has no topology. Callers cannot be authenticated yet, so it has no addresses.
+func (r *Router) noClusterError() *api.UnavailableError {
+	awaited := r.awaitedMembers()
+	if len(awaited) == 0 {
+		return routing.ErrNoCluster
+	}
+	return &api.UnavailableError{RetryAfter: routing.ErrNoCluster.RetryAfter, Reason: describeAwaited(awaited)}
+}
+
+func describeAwaited(awaited []routing.Member) string {
+	return "this node has no cluster yet, and --await-all-nodes creates one only with all nodes: waiting for " +
+		memberNames(awaited)
+}
+
+// reportAwaitedMembers logs the missing members whenever they change, until the node has a cluster.
+func (n *Node) reportAwaitedMembers(ctx context.Context) {
+	var reported []routing.Member
+	var reportedAt time.Duration
+	for n.core.AdoptedTopology.Current() == nil && pause(ctx, nil, awaitedPoll) {
+		awaited := n.awaitedMembers()
+		isReported := slices.Equal(awaited, reported) && n.core.Now() < reportedAt+awaitedReminder
+		if len(awaited) == 0 || isReported {
+			continue
+		}
+		reported, reportedAt = awaited, n.core.Now()
+		var addrs []string
+		for _, m := range withGivenAddresses(awaited, n.cfg.Cluster.InitialMembers) {
+			addrs = append(addrs, m.Name+"="+m.PeerAddr)
+		}
+		n.cfg.Logger.Warn().Str("missing", strings.Join(addrs, ",")).Msg(describeAwaited(awaited))
 	}
 }

@@ -209,7 +209,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	core.LocalReplica = func(id consensus.GroupID) routing.GroupClient { return runningGroup(n.raftNode, id) }
 	core.Peers = n.raftNode
 	n.Router = newRouter(core, cfg.Logger)
-	n.founder = founder
+	n.founder, n.mayFound = founder, adopted == 0 && cluster == ""
 	core.dataGroups.Host = n.load
 	if err := CommitAdoptedEntries(cfg.Store, adopted); err != nil {
 		n.raftNode.Close()
@@ -229,6 +229,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.closeOnce = sync.OnceValue(n.stopAndClose)
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
+	n.backgroundWork.Go(func() { n.reportAwaitedMembers(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
 	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })
 	n.backgroundWork.Go(func() { n.adviseLeaderless(ctx) })

@@ -74,7 +74,7 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 	}
 	t := n.core.AdoptedTopology.Current()
 	if t == nil {
-		add(routing.SystemGroup, "this node has not heard from a majority of its cluster yet")
+		add(routing.SystemGroup, n.noClusterError().Reason)
 	} else if reason := n.founder.Refusal(); reason != "" {
 		add(routing.SystemGroup, reason)
 	}
@@ -121,6 +121,9 @@ func (n *Node) leaderlessAdvice(g *consensus.Group) string {
 	st, since := g.Status(), min(g.SinceLastContact(), g.Uptime())
 	if n.knownLeader(st) != 0 || since < leaderlessPatience || !routing.IsMember(n.core.Self, st) {
 		return ""
+	}
+	if len(n.awaitedMembers()) > 0 {
+		return "" // there is nothing to restore yet, and reportAwaitedMembers names them
 	}
 	up := n.connectedNodes()
 	var missing []string

@@ -27,6 +27,8 @@ type Router struct {
 	stopping chan struct{} // closed when waiting requests must end
 	lists    listGates
 	load     *overload.Process
+	// mayFound is set if the node neither had a cluster at its start, nor has joined one.
+	mayFound bool
 }
 
 func newRouter(c *Core, log zerolog.Logger) *Router {
@@ -67,7 +69,7 @@ func (r *Router) awaitTopologyThat(ctx context.Context, suits func(*routing.Topo
 		select {
 		case <-changed:
 		case <-limit:
-			return nil, routing.ErrNoCluster
+			return nil, r.noClusterError()
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-r.stopping:

@@ -99,6 +99,8 @@ type ClusterConfig struct {
 	// Nodes has the first nodes of a new cluster, including this one. If it is empty, the new
 	// cluster has one node.
 	Nodes PeerAddrs
+	// AwaitAllNodes creates the cluster only when all of Nodes are connected, instead of a majority (R34).
+	AwaitAllNodes bool
 	// JoinAddrs are peer addresses of a running cluster that this node joins. It excludes Nodes.
 	JoinAddrs []string
 	// Invitation lets this node join a secured cluster.
@@ -171,6 +173,9 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"peer `address` to advertise to other nodes; default: this node's entry in --cluster, else --peer-listen")
 	f.Var(&c.Cluster.Nodes, "cluster",
 		"initial `nodes` of a new cluster, as n1=host:port,n2=… with peer addresses; default: this node alone")
+	f.BoolVar(&c.Cluster.AwaitAllNodes, "await-all-nodes", c.Cluster.AwaitAllNodes,
+		"create a cluster only when all nodes of --cluster are connected, so that a majority with lost disks cannot "+
+			"create a second one; set it on every node; restarts need only a majority")
 	f.StringSliceVar(&c.Cluster.JoinAddrs, "join", c.Cluster.JoinAddrs,
 		"peer `addresses` of a running cluster to join, as host:port,…; one reachable node is enough")
 	f.StringVar(&c.confirmedCluster, "confirm-new-cluster", c.confirmedCluster,

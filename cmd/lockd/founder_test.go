@@ -4,12 +4,18 @@ import (
 	"errors"
 	"io"
 	"net"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/pflag"
+
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
 )
 
 func TestOnlyAFounderWithAChosenPeerAddressListens(t *testing.T) {
@@ -69,5 +75,37 @@ func TestPeerListenerRefusesConnectionsUntilItResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn.Close()
+	}
+}
+
+func TestR34HealthNamesTheAwaitedNode(t *testing.T) {
+	t.Parallel()
+	c, own := defaultConfig(), proc.FreeAddress(t)
+	c.Addrs.Listen = proc.FreeAddress(t)
+	args := []string{
+		"serve", "--data-dir", t.TempDir(), "--listen", c.Addrs.Listen, "--peer-listen", own,
+		"--cluster", "n1=" + own + ",n2=" + proc.FreeAddress(t), "--await-all-nodes",
+	}
+	var node sync.WaitGroup
+	node.Go(func() { cli.Run(t.Context(), program(), args, io.Discard, io.Discard) })
+	t.Cleanup(node.Wait)
+	proc.Eventually(t, time.Minute, "lockd health names n2", func() bool {
+		err := checkHealth(t.Context(), c, io.Discard, io.Discard)
+		return err != nil && strings.HasSuffix(err.Error(), "waiting for n2")
+	})
+}
+
+// People copy these, and a list of first nodes without the setting can create a second cluster.
+func TestR34ExamplesAwaitAllNodes(t *testing.T) {
+	list := regexp.MustCompile(`--cluster \w+=|LOCKD_CLUSTER\b`)
+	setting := regexp.MustCompile(`(?m)^  +--cluster .* --await-all-nodes|LOCKD_AWAIT_ALL_NODES(, value)?: "true"`)
+	for _, file := range []string{
+		"docker-compose.yml", "deploy/kubernetes/lockd.yaml", "docs/operations.md", "docs/security.md",
+	} {
+		text := manual.Read(t, file)
+		lists, settings := len(list.FindAllString(text, -1)), len(setting.FindAllString(text, -1))
+		if lists == 0 || lists != settings {
+			t.Errorf("%s has %d lists of nodes, of which %d await all", file, lists, settings)
+		}
 	}
 }

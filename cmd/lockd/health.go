@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 )
@@ -42,12 +44,34 @@ func checkHealth(ctx context.Context, c Config, stdout, _ io.Writer) error {
 	node.Credentials = client.Credentials{}
 	node.ClusterID = "" // a stale LOCKD_CLUSTER_ID must not get a restored node restarted
 	resp, err := node.SendTo(ctx, addr, client.Request{Path: "/readyz"})
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Code == api.Unavailable {
+		err = errors.Join(err, explainUnreadiness(ctx, node.HTTPClient, addr))
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", addr, explainWrongScheme(err))
 	}
 	resp.Body.Close()
 	fmt.Fprintln(stdout, "ready")
 	return nil
+}
+
+// explainUnreadiness returns the node's reason for its first unready group, which a client.Error lacks. That is the
+// system group if the whole node is affected. It returns nil if the node has become ready.
+func explainUnreadiness(ctx context.Context, httpClient *http.Client, addr string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, addr+"/readyz", nil)
+	if err != nil {
+		return err
+	}
+	resp, err := httpClient.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var problem struct{ Groups []api.GroupNotReady }
+	if err := json.NewDecoder(resp.Body).Decode(&problem); err != nil || len(problem.Groups) == 0 {
+		return err
+	}
+	return fmt.Errorf("group %d: %s", problem.Groups[0].Group, cli.SanitizeText(problem.Groups[0].Reason))
 }
 
 // explainWrongScheme replaces an error that means that the node has other TLS settings than lockd health. The node's

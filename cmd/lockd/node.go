@@ -54,6 +54,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		Name: c.Name, Hello: transport.Hello{Listen: listen, PeerListen: peerListen, Version: version}, Listener: peers, Store: store,
 		Cluster: systemgroup.Config{
 			InitialMembers: c.initialMembers(peerListen), GroupCount: c.Cluster.GroupCount, ReplicationFactor: c.Cluster.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, FirstToken: by.firstToken,
+			AwaitAllMembers: c.Cluster.AwaitAllNodes,
 		},
 		Join:         sharding.JoinConfig{Addrs: c.Cluster.JoinAddrs, Invitation: c.Cluster.Invitation},
 		Certificates: by.certificates, RequireTLS: c.Secure, IsInsecure: c.Insecure, AuditLog: by.auditLog,

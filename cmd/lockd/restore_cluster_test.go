@@ -33,6 +33,7 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 		return []string{
 			"--name", name, "--data-dir", filepath.Join(dir, name), "--peer-listen", addrs[name],
 			"--cluster", "n1=" + addrs["n1"] + ",n2=" + addrs["n2"] + ",n3=" + addrs["n3"],
+			"--await-all-nodes", // a restored cluster exists, and waits for nobody
 		}
 	}
 	restore := func(name string) (int, string) {

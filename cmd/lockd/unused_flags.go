@@ -26,11 +26,14 @@ func warnOfOtherSettings(line *cli.Call, used []string) {
 	line.WarnUnused("only lockd serve uses it", slices.DeleteFunc(cli.FlagNames(settings), isUsed)...)
 }
 
-// noteUnusedSettings adds warnings about the flags that depend on whether the node joins a cluster.
+// noteUnusedSettings adds warnings about the flags that depend on how the node gets its cluster.
 func (c *Config) noteUnusedSettings(flags *pflag.FlagSet) {
 	names, reason := []string{"groups", "replicas"}, "a node that joins takes it from the cluster"
 	if len(c.Cluster.JoinAddrs) == 0 {
 		names, reason = []string{"invitation"}, "without --join, a node with an empty directory creates a new cluster"
+	}
+	if flags.Changed("await-all-nodes") && c.Cluster.AwaitAllNodes && len(c.Cluster.Nodes) == 0 {
+		c.warnings = append(c.warnings, "--await-all-nodes has no effect: it waits for the nodes of --cluster")
 	}
 	for _, name := range names {
 		if flags.Changed(name) {

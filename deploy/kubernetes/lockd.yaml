@@ -8,7 +8,7 @@ metadata:
 spec:
   serviceName: lockd-nodes
   replicas: 3
-  podManagementPolicy: Parallel # a node is ready only when it has a majority
+  podManagementPolicy: Parallel # no node is ready alone, and the first start needs all three
   # A new pod is ready as soon as it reaches one peer, but the other may have its old address in a DNS cache for 30 s.
   # If the next pod stopped before that, the cluster would have no majority.
   minReadySeconds: 35
@@ -53,6 +53,7 @@ spec:
             - {name: LOCKD_PEER_LISTEN, value: ":7080"}
             - name: LOCKD_CLUSTER
               value: lockd-0=lockd-0.lockd-nodes:7080,lockd-1=lockd-1.lockd-nodes:7080,lockd-2=lockd-2.lockd-nodes:7080
+            - {name: LOCKD_AWAIT_ALL_NODES, value: "true"} # or two empty volumes could create a second cluster
             - {name: LOCKD_ADVERTISE_LISTEN, value: "$(LOCKD_NAME).lockd-nodes.$(NAMESPACE).svc:8080"}
             - name: LOCKD_ALLOWED_HOSTS
               value: lockd,lockd.$(NAMESPACE),lockd.$(NAMESPACE).svc,lockd.$(NAMESPACE).svc.cluster.local

@@ -1,5 +1,6 @@
 // Package links decides what a node does about broken links to its peers (R39): whether it sends its clients away,
 // and whether a better connected node should lead its groups. Safety depends on none of these decisions.
+// The founder of a cluster also reads the links, to wait for all its members (R34).
 //
 // The package has no clock. It counts observations, so that a process that was paused does not blame its links.
 package links
@@ -109,6 +110,14 @@ func (m *Monitor) findLackingNodes() {
 		}
 	}
 	m.lackingFor = lackingFor
+}
+
+// IsLinked reports whether this node was linked to a peer at the last observation.
+func (m *Monitor) IsLinked(peer uint64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	_, isLinked := m.last.View[peer]
+	return isLinked
 }
 
 // LacksLinks reports whether a node has fewer links than another one, or recently had. Such a node would give a

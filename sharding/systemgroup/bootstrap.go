@@ -19,6 +19,8 @@ type Config struct {
 	InitialMembers    []routing.Member
 	GroupCount        int
 	ReplicationFactor int // of each data group; 0 means defaultReplicas
+	// AwaitAllMembers creates the cluster only when its first leader is linked to all InitialMembers (R34).
+	AwaitAllMembers bool
 	// Restored, if set, is the backup from which the cluster is created.
 	Restored *RestoredCluster
 	// FirstToken, if set, is the token with which a new cluster begins; callers then need
@@ -68,6 +70,18 @@ func (c *Config) newBootstrap() *shardpb.Bootstrap {
 		}
 	}
 	return b
+}
+
+// AwaitedMembers returns the members without which this node must not create the cluster. A member that has the data
+// of an earlier cluster refuses links from empty nodes with the names of its peers (R21), so a link shows that it has
+// none. Silence shows nothing.
+func (c *Config) AwaitedMembers(r *routing.Requests) []routing.Member {
+	if !c.AwaitAllMembers {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(c.InitialMembers), func(m routing.Member) bool {
+		return m.ID == r.Self || r.Links.IsLinked(uint64(m.ID))
+	})
 }
 
 // FirstVoters returns the first voters of the system group of a new cluster.

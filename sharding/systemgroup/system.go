@@ -275,6 +275,8 @@ func (s *StateMachine) CollectProposals(now, _ time.Duration) (proposals []conse
 		return slices.Concat(proposals, expired, checkpoints), wake
 	case now < s.bootstrapRetryAt:
 		return nil, s.bootstrapRetryAt
+	case len(s.config.AwaitedMembers(s.requests)) > 0:
+		return nil, now + systemRetryPause
 	}
 	b := proto.CloneOf(s.bootstrapTemplate)
 	id := make([]byte, clusterIDBytes)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
@@ -84,6 +85,17 @@ func TestManifest(t *testing.T) {
 	}
 
 	pod := set.Spec.Template.Spec
+	if !slices.Contains(pod.Containers[0].Env, core.EnvVar{Name: "LOCKD_AWAIT_ALL_NODES", Value: "true"}) {
+		t.Error("two pods with empty volumes can create a second cluster (R34)")
+	}
+	if set.Spec.PodManagementPolicy != apps.ParallelPodManagement {
+		t.Error("the second pod waits for the first to be ready, which waits for all pods")
+	}
+	for _, probe := range []*core.Probe{pod.Containers[0].StartupProbe, pod.Containers[0].LivenessProbe} {
+		if probe.HTTPGet.Path != "/healthz" {
+			t.Errorf("the probe of %s restarts a pod that waits for the others", probe.HTTPGet.Path)
+		}
+	}
 	const shutdownSeconds, dnsCacheSeconds = 10, 30
 	if set.Spec.MinReadySeconds <= dnsCacheSeconds {
 		t.Error("a rollout continues while a peer may have the old address of the last pod")
