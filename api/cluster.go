@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net/url"
 	"time"
 )
@@ -18,6 +19,8 @@ type Cluster struct {
 	// Insecure: the node that answered accepts other machines without encryption or without access control, or
 	// its cluster is secured but lets anyone take every lock.
 	Insecure bool `json:"insecure,omitzero"`
+	// Closures say where no lock is granted now, and until when.
+	Closures []Closure `json:"closures,omitempty"`
 
 	// The following lists can be some seconds old, and lack the nodes that do not report. A caller that may not read
 	// all locks gets only the tables that are full or nearly full, and only the names that it may read.
@@ -28,6 +31,30 @@ type Cluster struct {
 	LargestNamespaces []NamespaceSize `json:"largest_namespaces,omitempty"`
 	// OldestHolds has one lock each of up to ten namespaces, the oldest hold first.
 	OldestHolds []OldestHold `json:"oldest_holds,omitempty"`
+}
+
+// Closure is a time after a restore or a reset in which no lock is granted, because the holders of lost locks may
+// still work. A change of the system group's leader can prolong it by a minute, and time without a leader is added.
+type Closure struct {
+	// Group replaces a lost group. It is 0 after a restore, which closes all groups.
+	Group           uint64 `json:"group,omitzero"`
+	ClosedForMillis int64  `json:"closed_for_ms"`
+	Until           Time   `json:"until"` // by the clock of the responding node
+	// Waiting is set while the time does not run yet, because other groups have not ended the affected leases.
+	Waiting bool `json:"waiting,omitzero"`
+}
+
+// Summary describes the closure in sentences, for people.
+func (c Closure) Summary() string {
+	end := "until about " + c.Until.UTC().Format("2006-01-02 15:04:05 UTC")
+	if c.Group == 0 {
+		return "After a restore, no lock is granted " + end + "."
+	}
+	text := fmt.Sprintf("After a reset, no lock is granted in group %d %s.", c.Group, end)
+	if c.Waiting {
+		text += " That time starts only when all other groups have ended the leases that lost locks."
+	}
+	return text
 }
 
 // ToleratedFailures returns how many more nodes may fail, whichever they are, before a group loses

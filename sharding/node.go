@@ -230,6 +230,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n.backgroundWork.Go(func() { n.followTopology(ctx) })
 	n.backgroundWork.Go(func() { n.watchForEarlierCluster(ctx) })
 	n.backgroundWork.Go(func() { n.reportAwaitedMembers(ctx) })
+	n.backgroundWork.Go(func() { n.reportClosures(ctx) })
 	n.backgroundWork.Go(func() { n.introduce(ctx) })
 	n.backgroundWork.Go(func() { n.countEarlierTTLs(ctx) })
 	n.backgroundWork.Go(func() { n.adviseLeaderless(ctx) })

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"io"
 	"net/http"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
 )
@@ -52,5 +54,42 @@ func TestRestoreKeepsTheClusterFlag(t *testing.T) {
 			status, _ := node.acquire(t, `{}`)
 			return status == http.StatusConflict
 		})
+	}
+}
+
+func TestStatusSaysUntilWhenARestoredClusterIsClosed(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	backup, data := filepath.Join(dir, "backup.zip"), filepath.Join(dir, "new")
+	command := func(args ...string) string {
+		var output bytes.Buffer
+		if status := cli.Run(t.Context(), program(), withCommand(args), &output, &output); status != cli.ExitOK {
+			t.Fatalf("%v: %d, %s", args, status, &output)
+		}
+		return output.String()
+	}
+	old := start(t, io.Discard, "--data-dir", filepath.Join(dir, "old"))
+	if status := command("cluster", "status", "--addr", old.url); strings.Contains(status, "CLOSED") {
+		t.Errorf("an open cluster looks closed:\n%s", status)
+	}
+	command("cluster", "backup", backup, "--addr", old.url)
+	old.stop()
+	command("restore", "--from", backup, "--data-dir", data, "--closed-for", "1h")
+	earliest := time.Now().Add(time.Hour).Truncate(time.Second)
+	node := start(t, io.Discard, "--data-dir", data)
+	defer node.stop()
+
+	const sentence = "After a restore, no lock is granted until about 20"
+	if status := command("cluster", "status", "--addr", node.url); !strings.Contains(status, sentence) {
+		t.Errorf("the status lacks the closure:\n%s", status)
+	}
+	var view api.Cluster
+	output := command("cluster", "status", "--output=json", "--addr", node.url)
+	if err := json.Unmarshal([]byte(output), &view); err != nil {
+		t.Fatal(err)
+	}
+	latest := time.Now().Add(time.Hour)
+	if c := view.Closures; len(c) != 1 || c[0].Group != 0 || c[0].Until.Before(earliest) || c[0].Until.After(latest) {
+		t.Errorf("got %+v, want all groups closed for an hour", c)
 	}
 }

@@ -90,13 +90,36 @@ func (c *nowContent) Headline() string {
 
 // health says in words whether the cluster is healthy.
 type health struct {
-	State    string // "Cluster healthy", "Cluster at risk" or "Cluster unhealthy"
+	State    string // such as "Cluster healthy", "Cluster at risk" or "Cluster unhealthy"
 	Class    string // of the style sheet
 	Sentence string
 	Runbook  string // the id of the section that says what to do; "" if nothing is wrong
 }
 
-func healthOf(c *api.Cluster) health { return healthOfNodes(c).withTables(c.Tables) }
+func healthOf(c *api.Cluster) health {
+	return healthOfNodes(c).withTables(c.Tables).withClosures(c.Closures)
+}
+
+// withClosures adds until when no lock is granted after a restore or a reset.
+func (h health) withClosures(closures []api.Closure) health {
+	if len(closures) == 0 {
+		return h
+	}
+	var sentences []string
+	for _, c := range closures {
+		sentences = append(sentences, c.Summary())
+	}
+	summary := strings.Join(sentences, " ")
+	if h.Class == "bad" { // a closure ends by itself, and the other trouble does not
+		h.Sentence += " " + summary
+		return h
+	}
+	h.State, h.Class, h.Sentence = "Cluster closed", "warning", summary+" "+h.Sentence
+	if !slices.ContainsFunc(closures, func(c api.Closure) bool { return c.Group == 0 }) {
+		h.State = "Cluster partly closed"
+	}
+	return h
+}
 
 func healthOfNodes(c *api.Cluster) health {
 	var leaderless, down, stalled []string

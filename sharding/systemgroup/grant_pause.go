@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
 
@@ -21,6 +22,25 @@ const firstGrantPause = 1
 
 func pauseStepMillis(p *shardpb.GrantPause) int64 {
 	return min(p.LeftMs, grantPauseStep.Milliseconds())
+}
+
+// PauseLeft estimates the rest of a pause that a node learned of some time ago. At most one step passes without a new
+// entry, so a pause whose system group has no leader stands still.
+func PauseLeft(p *shardpb.GrantPause, sinceLearned time.Duration) time.Duration {
+	left := time.Duration(p.LeftMs) * time.Millisecond
+	if p.Waits {
+		return left
+	}
+	return left - min(sinceLearned, time.Duration(pauseStepMillis(p))*time.Millisecond)
+}
+
+// learnedGrantPauses returns the pauses for a new topology. Entries that leave them alone keep their time, or each
+// would move the announced end.
+func (s *StateMachine) learnedGrantPauses() routing.GrantPauses {
+	if t := s.learned.Current(); t != nil && slices.Equal(t.GrantPauses.Open, s.State.GrantPauses) {
+		return t.GrantPauses
+	}
+	return routing.GrantPauses{Open: slices.Clone(s.State.GrantPauses), LearnedAt: s.requests.Now()}
 }
 
 func newPauseCommand(c *shardpb.ShortenGrantPause) *shardpb.SystemCommand {

@@ -8,6 +8,7 @@ import (
 	"lockd/api"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
+	"lockd/sharding/shardpb"
 )
 
 // R26: a restored cluster grants no lock before its pause is over. Each leader measures the
@@ -58,5 +59,22 @@ func TestR26GrantPauseOutlivesLeaders(t *testing.T) {
 	}
 	if pauses := a.Current().GrantPauses.Open; len(pauses) > 0 {
 		t.Errorf("still paused: %v", pauses)
+	}
+}
+
+func TestPauseLeft(t *testing.T) {
+	for _, tt := range []struct {
+		logged, since, want time.Duration
+		waits               bool
+	}{
+		{logged: time.Hour, since: 10 * time.Second, want: time.Hour - 10*time.Second},
+		{logged: time.Hour, since: 2 * time.Hour, want: 59 * time.Minute}, // without a leader
+		{logged: time.Second, since: time.Minute, want: 0},
+		{logged: time.Hour, since: time.Minute, want: time.Hour, waits: true},
+	} {
+		p := &shardpb.GrantPause{LeftMs: tt.logged.Milliseconds(), Waits: tt.waits}
+		if got := PauseLeft(p, tt.since); got != tt.want {
+			t.Errorf("%v after %v: %v, want %v", p, tt.since, got, tt.want)
+		}
 	}
 }

@@ -208,7 +208,7 @@ func (s *StateMachine) publishTopology() {
 		Nodes: slices.Clone(s.State.Nodes), DataGroups: slices.Clone(s.State.Groups), ActiveMoves: slices.Clone(s.State.Moves),
 		SystemGroup: s.State.System, RemovedNodes: slices.Clone(s.State.Removed), ReplicationFactor: int(s.State.Replication), ClusterFormat: s.State.Format,
 		AccessPolicy: s.policy, Access: s.State.Access, Authorities: s.authorities, IsEncrypted: s.State.Encrypted,
-		LongestTTL: time.Duration(s.State.LongestTtlMs) * time.Millisecond, CountedAllTTLs: s.State.CountedAllTtls, GrantPauses: routing.GrantPauses{Open: s.State.GrantPauses, LearnedAt: s.requests.Now()},
+		LongestTTL: time.Duration(s.State.LongestTtlMs) * time.Millisecond, CountedAllTTLs: s.State.CountedAllTtls, GrantPauses: s.learnedGrantPauses(),
 	})
 }
 

@@ -45,6 +45,7 @@ func yesNo(b bool) string {
 func (c *clusterCall) showStatus(ctx context.Context) error {
 	return show(ctx, &c.call, client.Request{Path: "/v1/cluster"}, func(out io.Writer, v *api.Cluster) {
 		fmt.Fprintf(out, "cluster %s, data format %d, as seen by %s\n%s\n\n", v.ID, v.Format, v.Node, toleranceText(v))
+		writeClosures(out, v.Closures)
 		if v.Insecure {
 			fmt.Fprintf(out, "INSECURE: %s serves clients without encryption, or lets anyone acquire every lock\n"+
 				"  without --secure: see that flag in lockd serve --help\n"+
@@ -65,6 +66,12 @@ func (c *clusterCall) showStatus(ctx context.Context) error {
 		}
 		writeCapacity(out, v)
 	})
+}
+
+func writeClosures(out io.Writer, closures []api.Closure) {
+	for _, closure := range closures {
+		fmt.Fprintf(out, "CLOSED for %s: %s\n\n", formatMillis(closure.ClosedForMillis), closure.Summary())
+	}
 }
 
 // toleranceText says how many more nodes may fail.
