@@ -21,7 +21,7 @@ const (
 	maxCheckpointEntries = 4
 	// checkpointPause is the pause between entries that are not full.
 	checkpointPause = 100 * time.Millisecond
-	// checkpointInterval is the time between two checkpoints of one timer, if half of its
+	// checkpointInterval is the longest time between two checkpoints of one timer, if half of its
 	// full duration is longer.
 	checkpointInterval = time.Minute
 )
@@ -31,10 +31,16 @@ func (tm *leaderTimer[K]) checkpointDueAt() time.Duration {
 	if tm.isDistrusted {
 		return 0 // its renewal was not proposed
 	}
-	if tm.hasCheckpoint {
-		return tm.checkpointedAt + min(tm.fullDuration/2, checkpointInterval)
+	half := tm.fullDuration / 2
+	if !tm.hasCheckpoint {
+		return max(tm.checkpointedAt, tm.lastKeepaliveAt) + half
 	}
-	return max(tm.checkpointedAt, tm.lastKeepaliveAt) + tm.fullDuration/2
+	if half < checkpointInterval {
+		return tm.checkpointedAt + half
+	}
+	// All long timers are due at the same multiples of the interval, so that they share entries and wake-ups. Rounding
+	// down keeps the bound: no checkpoint is due later than one interval after the last.
+	return tm.checkpointedAt.Truncate(checkpointInterval) + checkpointInterval
 }
 
 // isSilent tells whether the client has sent no keepalive for half of the TTL, or none to

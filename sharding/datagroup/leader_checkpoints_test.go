@@ -1,6 +1,7 @@
 package datagroup
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -163,6 +164,48 @@ func TestLongTimersAreLoggedEachMinute(t *testing.T) {
 	}
 	if passMinutes(5); r.view("l").InLockDelay {
 		t.Error("the change of leader has added more than a minute to the lock-delay")
+	}
+}
+
+// R25: long timers share their entries, whenever each has started, and none waits longer than a minute for its next.
+func TestR25LongTimersShareEntries(t *testing.T) {
+	const locks, step = 800, 100 * time.Millisecond
+	r := newRig(t)
+	loggedAt := make(map[string]time.Duration)
+	pass := func() {
+		seen := len(r.proposed)
+		r.pass(step)
+		for _, cmd := range r.proposed[seen:] {
+			for _, c := range cmd.GetCheckpointTimers().GetLockDelays() {
+				loggedAt[c.LockDelay.Lock.Lock] = r.now
+			}
+		}
+	}
+	requireRecent := func() {
+		t.Helper()
+		for lock, at := range loggedAt {
+			if age := r.now - at; age > checkpointInterval+step {
+				t.Fatalf("the remaining time of %s was last logged %v ago", lock, age)
+			}
+		}
+	}
+	for n := 1; n <= locks; n++ {
+		lock := strconv.Itoa(n)
+		r.create(n, time.Second, time.Hour)
+		r.grant(n, lock, 0)
+		loggedAt[lock] = r.now + time.Second // when the lease expires
+		pass()
+		requireRecent()
+	}
+	r.pass(time.Second)
+	before := r.checkpoints()
+	const minutes = 3
+	for range minutes * time.Minute / step {
+		pass()
+		requireRecent()
+	}
+	if got, want := r.checkpoints()-before, minutes*(locks/lockDelayBatch+1); got != want {
+		t.Errorf("%d lock-delays wrote %d entries in %d minutes, want %d", locks, got, minutes, want)
 	}
 }
 
