@@ -17,7 +17,12 @@ type snapshotSchedule struct {
 	bytesSinceLast   uint64 // size of the entries applied since the last snapshot
 	isTakingSnapshot bool
 	isFileDamaged    bool // the file of the last snapshot cannot be read
+	// peakStateSize is the greatest result of a SizeEstimator since the last snapshot. See trackShrinkage.
+	peakStateSize int64
 }
+
+// shrinkFactor is by how much a state must shrink for a snapshot. The new one is that much cheaper than the last.
+const shrinkFactor = 4
 
 // snapshotMessage returns the snapshot for a raft message: the metadata, and in Data the
 // size and checksum of the file, which is sent on its own stream.
@@ -45,12 +50,13 @@ func DecodeSnapshotMeta(s raftpb.Snapshot) (storage.SnapshotMeta, error) {
 // takeSnapshotIfDue asks for a snapshot when the applied entries outgrow both
 // SnapshotBytes and the last snapshot, or when a member needs one with the last
 // membership change, or in place of a damaged file or one of an old format, or
-// when a ReplayEstimator requests one.
+// when a ReplayEstimator requests one, or when the state has shrunk.
 func (r *Replica) takeSnapshotIfDue() {
 	due := r.snapshotSchedule.isFileDamaged || r.stateMachine.HasNewFormat() || r.log.snapshot.Index < r.log.wantedSnapshotIndex || r.snapshotSchedule.bytesSinceLast >= max(r.config.SnapshotBytes, r.log.snapshot.SizeBytes)
 	if estimator, ok := r.stateMachine.(ReplayEstimator); ok && !due {
 		due = estimator.IsReplayCostly()
 	}
+	due = due || r.trackShrinkage()
 	if r.snapshotSchedule.isTakingSnapshot || r.ready.held != nil || !due {
 		return
 	}
@@ -59,6 +65,21 @@ func (r *Replica) takeSnapshotIfDue() {
 		Meta:  storage.SnapshotMeta{Index: r.applied.Index, Term: r.applied.Term, ConfState: r.members.confState},
 		State: r.stateMachine.Snapshot(),
 	}
+}
+
+// trackShrinkage records the state's size, and reports whether it has fallen far below its peak since a large snapshot.
+// Every restart would otherwise load that snapshot, and replay up to as much log, long after the state is gone.
+func (r *Replica) trackShrinkage() (hasShrunk bool) {
+	estimator, ok := r.stateMachine.(SizeEstimator)
+	if !ok || r.log.snapshot.SizeBytes <= r.config.SnapshotBytes && !r.snapshotSchedule.isTakingSnapshot {
+		return false
+	}
+	size, ok := estimator.EstimateSize()
+	if !ok {
+		return false
+	}
+	r.snapshotSchedule.peakStateSize = max(r.snapshotSchedule.peakStateSize, size)
+	return size < r.snapshotSchedule.peakStateSize/shrinkFactor
 }
 
 // ReplaceSnapshot takes another snapshot, because the file of the last one is damaged. The state is

@@ -183,3 +183,44 @@ func TestFollowerThatBlinksNeedsNoSnapshot(t *testing.T) {
 		t.Errorf("%d of %d entries stay in the log", kept, all)
 	}
 }
+
+// sizedMachine reports the length of its list.
+type sizedMachine struct {
+	*listMachine
+	isUnknown bool
+}
+
+func (m *sizedMachine) EstimateSize() (int64, bool) { return int64(len(m.list)), !m.isUnknown }
+
+// A restart loads the last snapshot and replays the log behind it. Both follow the size of the state, also downwards,
+// and a large state is not written more often than its log outgrows it.
+func TestSnapshotsFollowTheSizeOfTheState(t *testing.T) {
+	const threshold, entries = 1000, 2000
+	n := startTestNet(t, 1, threshold)
+	n.elect(1)
+	r, machine := n.nodes[1].r, &sizedMachine{listMachine: n.nodes[1].sm}
+	r.stateMachine = machine
+	var written uint64
+	for range entries {
+		before := r.log.snapshot.Index
+		n.mustPropose(1, "an entry")
+		if r.log.snapshot.Index > before {
+			written += r.log.snapshot.SizeBytes
+		}
+	}
+	large := r.log.snapshot
+	if large.SizeBytes < 10*threshold || written > 4*large.SizeBytes {
+		t.Fatalf("snapshots of %d bytes were written for a state of %d", written, large.SizeBytes)
+	}
+	for _, step := range []struct {
+		left                    int
+		isUnknown, wantSnapshot bool
+	}{{entries / 2, false, false}, {10, true, false}, {10, false, true}, {0, false, false}} {
+		before := r.log.snapshot.Index
+		machine.list, machine.isUnknown = machine.list[:step.left], step.isUnknown
+		n.mustPropose(1, "an entry")
+		if isTaken := r.log.snapshot.Index > before; isTaken != step.wantSnapshot {
+			t.Errorf("%+v: a snapshot was taken: %v", step, isTaken)
+		}
+	}
+}

@@ -108,6 +108,13 @@ type ReplayEstimator interface {
 	IsReplayCostly() bool
 }
 
+// SizeEstimator may be implemented by a StateMachine whose state can become large, and shrink again.
+type SizeEstimator interface {
+	// EstimateSize returns a number that is roughly proportional to the size of a snapshot, or false if it cannot tell
+	// now. It may be called in every turn.
+	EstimateSize() (size int64, ok bool)
+}
+
 // Snapshot is the state of a StateMachine at one index.
 type Snapshot interface {
 	// Encode writes the state as a stream. It may take long, and runs on its own

@@ -148,7 +148,7 @@ func defaultConfig() Config {
 		ConsulDatacenter: consulapi.DefaultDatacenter,
 		Cluster:          ClusterConfig{GroupCount: 4, ReplicationFactor: 3},
 		ReplaceAfter:     10 * time.Minute, HeartbeatInterval: 100 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
-		SnapshotBytes: 64 << 20, TimerSlack: true, LogLevel: "info", LogFormat: "auto",
+		SnapshotBytes: 4 << 20, TimerSlack: true, LogLevel: "info", LogFormat: "auto",
 		DiskTimeout: 5 * time.Minute,
 	}
 }
@@ -194,7 +194,8 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 	f.DurationVar(&c.ElectionTimeout, "election", c.ElectionTimeout,
 		"election timeout: minimum `time` without a leader before an election, randomized up to twice that; a "+
 			"multiple of --heartbeat")
-	f.Var(&c.SnapshotBytes, "snapshot-after", "`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot")
+	f.Var(&c.SnapshotBytes, "snapshot-after",
+		"`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot, unless the last snapshot is larger")
 	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
 		"maximum memory `size` of a group's leases and locks, at which new ones are refused, and separately of its "+
 			"idempotency keys; 0: 1/16 of the machine's or container's memory")

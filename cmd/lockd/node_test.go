@@ -29,3 +29,11 @@ func TestMemoryBudget(t *testing.T) {
 		}
 	}
 }
+
+// A restart replays up to this much of each group's log, however small the state is. 256 MiB took 8 s of CPU.
+func TestDefaultsBoundTheReplayOfARestart(t *testing.T) {
+	c := defaultConfig()
+	if replayed := ByteSize(c.Cluster.GroupCount) * c.SnapshotBytes; replayed > 16<<20 {
+		t.Errorf("a node with a small state replays up to %v", replayed)
+	}
+}
