@@ -30,6 +30,28 @@ func (s *State) NewWork(cmd *leasepb.Command) []bool {
 	return isNew
 }
 
+// NewParticipants returns for how many namespaces of other groups a command would need votes, if it is the first send
+// of an acquire under no key or a new one. For all other commands it returns 0. It changes nothing.
+func (s *State) NewParticipants(cmd *leasepb.Command) int {
+	op := acquire{cmd.GetAcquire()}
+	if len(op.GetLocks()) < 2 || cmd.Request.GetSendCount() != 1 || isWithdrawal(op) {
+		return 0
+	}
+	if validateKey(cmd.Key, op) != "" || op.validate() != "" {
+		return 0
+	}
+	if cmd.Key != nil && !s.isUnknownKey(op.keyHome(), op.scopedKey(cmd.Key)) {
+		return 0
+	}
+	var elsewhere []string
+	for _, r := range op.Locks {
+		if !s.ownsNamespace(r.Namespace) {
+			elsewhere = insertName(elsewhere, r.Namespace)
+		}
+	}
+	return len(elsewhere)
+}
+
 func (s *State) isNewAcquire(cmd acquire, key *leasepb.IdempotencyKey) bool {
 	if l := s.leaseRecord(IDFromBytes(cmd.Lease)); l != nil {
 		holdsOrWaits := slices.ContainsFunc(cmd.Locks, func(r *leasepb.LockRequest) bool {

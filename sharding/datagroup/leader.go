@@ -31,18 +31,19 @@ type shardLeader struct {
 	// proposals are those of the present call of collectProposals.
 	proposals []consensus.Proposal
 
-	coordinator     coordinator
-	participant     participant
-	trimmer         trimmer
-	checkpoints     leaderCheckpoints
-	blockingLocks   []*leasepb.LockView // locks that blocked the transaction which this entry ends
-	delayedTasks    taskHeap
-	taskCount       uint64        // of all tasks that were scheduled
-	exportedRange   exportedRange // the last one that was encoded
-	groupBackup     groupBackup
-	openPromises    []*routing.Promise // and settled ones, until newPromise removes them
-	blockingQueries blockingQueries
-	lockChanges     lockChanges
+	transactionWindow transactionWindow
+	coordinator       coordinator
+	participant       participant
+	trimmer           trimmer
+	checkpoints       leaderCheckpoints
+	blockingLocks     []*leasepb.LockView // locks that blocked the transaction which this entry ends
+	delayedTasks      taskHeap
+	taskCount         uint64        // of all tasks that were scheduled
+	exportedRange     exportedRange // the last one that was encoded
+	groupBackup       groupBackup
+	openPromises      []*routing.Promise // and settled ones, until newPromise removes them
+	blockingQueries   blockingQueries
+	lockChanges       lockChanges
 }
 
 func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
@@ -56,6 +57,7 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
 	l.waiting = newWaitingRequests(l)
 	l.trimmer.leader = l
+	l.transactionWindow = transactionWindow{leader: l, keys: make(map[string]int)}
 	l.inherited.start(l)
 	l.waiting.adoptWaitingAttempts(now)
 	return l
@@ -67,12 +69,13 @@ func (l *shardLeader) failAllRequests() {
 		l.groupBackup.stopChunks()
 	}
 	l.waiting.failAll(routing.ErrLeaderChanged)
+	l.transactionWindow.failWaiting()
 	for _, d := range l.coordinator.sortedAttempts() {
 		for _, p := range d.participants {
 			p.openPrepare.recall()
 		}
 		if d.early != nil && !d.early.isProposed {
-			d.early.caller.Done(nil, l.errNotDone())
+			d.early.done(nil, l.errNotDone())
 		}
 	}
 	for _, p := range l.proposals { // never collected

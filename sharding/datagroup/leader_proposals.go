@@ -62,6 +62,7 @@ func (l *shardLeader) collectProposals(now, resumed time.Duration) (proposals []
 	l.participant.barrierWaits.answerRequests(l)
 	l.answerWoken()
 	l.runDueTasks()
+	l.transactionWindow.admitAcquires()
 	l.coordinator.proposeAcks()
 	l.trimmer.sendNextPage()
 	proposals, l.proposals = l.proposals, nil
@@ -356,6 +357,7 @@ func (l *shardLeader) nextWakeup() time.Duration {
 		at = consensus.EarlierTime(at, next)
 	}
 	at = consensus.EarlierTime(at, l.participant.barrierWaits.nextDeadline())
+	at = consensus.EarlierTime(at, l.transactionWindow.nextWakeup())
 	at = consensus.EarlierTime(at, l.trimmer.dueAt)
 	if len(l.delayedTasks) > 0 {
 		at = consensus.EarlierTime(at, l.delayedTasks[0].dueAt)

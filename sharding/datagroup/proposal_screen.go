@@ -11,8 +11,8 @@ import (
 // it before the leader appends the command.
 //
 // It refuses commands for namespaces that the group does not serve. Senders retry for as long as a range is frozen or a
-// group is closed, and each retry would otherwise be a replicated write (R38). It also postpones an acquire whose
-// Prepares go first (R44).
+// group is closed, and each retry would otherwise be a replicated write (R38). It also postpones an acquire that
+// may begin a transaction, see transactionWindow.
 func (s *Shard) ScreenProposal(data []byte) (refusal any) {
 	cmd, err := s.decodeProposal(data)
 	if err != nil {
@@ -24,9 +24,9 @@ func (s *Shard) ScreenProposal(data []byte) (refusal any) {
 	if s.leader == nil {
 		return nil
 	}
-	if postponed := s.leader.coordinator.startEarlyRound(cmd); postponed != nil {
+	if result := s.leader.transactionWindow.postpone(cmd, len(data)); result != nil {
 		s.forgetDecoded(data)
-		return postponed
+		return result
 	}
 	return nil
 }

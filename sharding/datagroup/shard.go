@@ -50,6 +50,7 @@ type Shard struct {
 	initialRanges []*leasepb.HashRange // the ranges that the group owns when its log begins
 	FirstCounter  uint64               // of a group that replaces a lost one (R16)
 	config        Config
+	policy        *overload.Policy
 	// requests sends the leader's requests to other groups.
 	requests *routing.Requests
 
@@ -76,6 +77,7 @@ type Shard struct {
 // given ranges.
 func NewShard(id consensus.GroupID, ranges []*leasepb.HashRange, c Config, _ *ProcessLinks, r *routing.Requests) *Shard {
 	s := &Shard{id: id, initialRanges: ranges, config: c, requests: r, State: lease.New(), EventFeed: newEventFeed()}
+	s.policy = s.newOverloadPolicy()
 	s.checkedCommands = make(map[*byte]*leasepb.Command)
 	s.State.SetRecordBudget(c.EntryBudget)
 	s.State.SetLaneBudget(c.LaneBudget)

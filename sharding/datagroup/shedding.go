@@ -22,7 +22,9 @@ const (
 )
 
 // OverloadPolicy tells the replica which requests go first, and which it may refuse (R35).
-func (s *Shard) OverloadPolicy() *overload.Policy {
+func (s *Shard) OverloadPolicy() *overload.Policy { return s.policy }
+
+func (s *Shard) newOverloadPolicy() *overload.Policy {
 	return &overload.Policy{
 		WindowBytes: windowBytes, MaxAge: maxQueueAge, Examine: s.examine, IsUrgent: isRenewal, Precedence: precedence,
 		MayDefer: s.mayDefer,
@@ -65,7 +67,7 @@ func retryKeys(cmd *leasepb.Command) (keys []string) {
 func (s *Shard) shed(cmd *leasepb.Command, data []byte) (rest []byte, complete func(any) any) {
 	isNew := s.State.NewWork(cmd)
 	switch {
-	case !slices.Contains(isNew, true):
+	case !slices.Contains(isNew, true), s.leader != nil && s.leader.transactionWindow.hasCopyOf(cmd):
 		return data, nil
 	case cmd.GetCreateLease() != nil:
 		s.noteShed(overload.Lease, 1)

@@ -338,6 +338,9 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 		d.handleVote(now, p, answer)
 	}
 	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
+	if !waitForIntents {
+		l.transactionWindow.notePrepare(p.openPrepare)
+	}
 }
 
 // handleVote handles a participant's answer, or nil if it did not reply in time.

@@ -30,44 +30,36 @@ const (
 // earlyRound is the part of a transactionAttempt that it has until the entry of its acquire is applied.
 type earlyRound struct {
 	command    *leasepb.Command
-	caller     *routing.PostponedProposal
+	done       func(result any, err error) // responds to the caller
 	isProposed bool
 	// refuser is the first participant that has not voted yes. refusal is its result, or nil if it has not responded.
 	refuser *participantNamespace
 	refusal *leasepb.Result
 }
 
-// startEarlyRound takes a client's command over, or returns nil if the command must be appended as it is.
-func (c *coordinator) startEarlyRound(cmd *leasepb.Command) *routing.PostponedProposal {
+// startEarlyRound sends the Prepares of an acquire ahead of its entry, and calls done with the entry's result. It
+// returns false if the acquire must be proposed as it is.
+func (c *coordinator) startEarlyRound(cmd *leasepb.Command, done func(result any, err error)) bool {
 	l := c.leader
 	if !l.shard.State.MayPrepareEarly(cmd) {
-		return nil
+		return false
 	}
 	var random [8]byte
 	routing.MustReadRandom(l.shard.requests.RandomSource, random[:])
 	round, t := l.shard.State.PlanEarlyRound(cmd.GetAcquire(), binary.BigEndian.Uint64(random[:]))
 	if c.transactionAttempts[t.ID] != nil {
-		return nil
+		return false
 	}
 	cmd.Format, cmd.GetAcquire().EarlyRound = l.shard.State.Format(), round
 	d := c.addAttempt(t, roundPlan{round: roundAtOnce})
-	d.early = &earlyRound{command: cmd, caller: &routing.PostponedProposal{}}
-	l.scheduleTask(0, d.sendEarlyPrepares) // at the end of this turn, when l.now is current
-	return d.early.caller
-}
-
-func (d *transactionAttempt) sendEarlyPrepares() {
-	l := d.leader
-	d.transactionBegan = l.now
-	if d.early == nil || d.early.isProposed { // a move has come between
-		return
-	}
+	d.early, d.transactionBegan = &earlyRound{command: cmd, done: done}, l.now
 	for _, p := range d.participants {
 		if !p.inHomeGroup {
 			d.sendPrepare(p, 0, false)
 		}
 	}
 	d.scheduleWakeup(l.now + min(l.shard.requests.ScaleTimeout(earlyRoundPatience), maxEarlyRoundPatience))
+	return true
 }
 
 // handleEarlyVote handles a participant's result, or nil if it did not respond in time.
@@ -99,7 +91,7 @@ func (d *transactionAttempt) proposeAcquire(votes []*leasepb.PreparedLock) {
 		if l.shard.leader == l && routing.CertainlyNotDone(err) {
 			l.coordinator.endAttempts([]lease.TransactionID{d.transaction.ID})
 		}
-		early.caller.Done(result, err)
+		early.done(result, err)
 	})
 }
 
