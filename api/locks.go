@@ -302,6 +302,7 @@ type EventsRead struct {
 	After             uint64
 	Until             uint64        // the stream ends after this index, or when it would wait for an event; 0: it has no end
 	IdleInterval      time.Duration // between two signs of life of a stream without events
+	BeganAfter        *uint64       // if set, receives the index that an After of LastIndex stands for
 }
 
 // Waits is the answer to GET /v1/waits.

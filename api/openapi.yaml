@@ -407,7 +407,7 @@ paths:
       parameters:
         - {name: prefix, in: query, description: Only locks whose names have this prefix., schema: {type: string, maxLength: 512}}
         - {name: until, in: query, description: "Ends the stream after this index, and before it waits for an event.", schema: {type: integer, format: int64, minimum: 1}}
-        - {name: Last-Event-ID, in: header, description: Resume after this event. Without it the stream begins now., schema: {type: integer, format: int64, minimum: 0}}
+        - {name: Last-Event-ID, in: header, description: Resume after this event. Without it the stream begins now and first sends an id without data., schema: {type: integer, format: int64, minimum: 0}}
       responses:
         "200":
           description: The stream. It has every event from the time of the response header.

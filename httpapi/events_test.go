@@ -28,6 +28,7 @@ type fed struct {
 func newFeed() *feed { return &feed{watches: make(chan api.EventsRead, 1), events: make(chan fed)} }
 
 func (f *feed) Events(ctx context.Context, watch api.EventsRead) (iter.Seq2[*leasepb.Event, bool], error) {
+	watch.BeganAfter = nil
 	f.watches <- watch
 	return func(yield func(*leasepb.Event, bool) bool) {
 		for {

@@ -42,12 +42,19 @@ func (s *Server) getEvents(x *requestContext, r *http.Request) error {
 		return err
 	}
 	defer done()
+	beganAfter := api.LastIndex
+	watch.BeganAfter = &beganAfter
 	events, err := s.service.WatchEvents(ctx, watch)
 	if err != nil {
 		return err
 	}
 	x.beginStream("text/event-stream")
-	x.response.buffer = append(x.response.buffer[:0], ": watching\n\n"...)
+	x.response.buffer = append(x.response.buffer[:0], ": watching\n"...)
+	if beganAfter != api.LastIndex {
+		// Without this id, a client that is disconnected before its first event could not resume.
+		x.response.buffer = fmt.Appendf(x.response.buffer, "id: %d\n", beganAfter)
+	}
+	x.response.buffer = append(x.response.buffer, '\n')
 	wroteAt := time.Now()
 	if err := x.sendEvents(); err != nil || r.Method == http.MethodHead {
 		return nil // here and below, an error means that the client has disconnected

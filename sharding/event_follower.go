@@ -27,6 +27,9 @@ func (r *Router) WatchEvents(ctx context.Context, read api.EventsRead) (iter.Seq
 			return nil, err
 		}
 		read.After = now.Last
+		if read.BeganAfter != nil {
+			*read.BeganAfter = now.Last
+		}
 	}
 	if read.Until > 0 {
 		return r.eventsUntil(ctx, read), nil
