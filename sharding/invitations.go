@@ -12,6 +12,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/pki"
+	"lockd/internal/redact"
 	"lockd/sharding/routing"
 	"lockd/sharding/shardpb"
 )
@@ -41,7 +42,7 @@ func (n *Node) auditJoin(
 		Invitation  access.InvitationID `json:"invitation_id,omitzero"`
 		MadeBy      string              `json:"made_by,omitzero"`
 		MadeByToken access.TokenID      `json:"made_by_token,omitzero"`
-	}{PeerListen: access.HideSecrets(add.Node.PeerListen)}
+	}{PeerListen: redact.Secrets(add.Node.PeerListen)}
 	if len(add.Invitation) > 0 {
 		details.Invitation = access.IDOfInvitation(access.SecretHash(add.Invitation))
 		if i := n.core.Topology().AccessPolicy.FindInvitation(details.Invitation); i != nil {
@@ -52,7 +53,7 @@ func (n *Node) auditJoin(
 	if err != nil {
 		return nil, err
 	}
-	e := audit.Entry{Address: from.Address, Action: "join", Target: access.HideSecrets(add.Node.Name), Request: request}
+	e := audit.Entry{Address: from.Address, Action: "join", Target: redact.Secrets(add.Node.Name), Request: request}
 	if err := n.cfg.AuditLog.Begin(&e); err != nil {
 		return nil, fmt.Errorf("%w: this node cannot record the join: %w", consensus.ErrUnreachable, err)
 	}

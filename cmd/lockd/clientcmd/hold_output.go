@@ -15,8 +15,8 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
-	"lockd/internal/access"
 	"lockd/internal/printable"
+	"lockd/internal/redact"
 )
 
 // holdEvent is the first word of a line of lockd hold. All but holdHeld end the output.
@@ -123,7 +123,7 @@ func (o *holdOutput) respond(response heldLine) {
 // finish writes the last line and closes the output. A loss overtakes the responses that are not yet written. It
 // returns event.
 func (o *holdOutput) finish(event holdEvent, reason error) holdEvent {
-	text := cli.SanitizeText(access.HideCredentials(strings.ReplaceAll(reason.Error(), "lockd: ", "")))
+	text := cli.SanitizeText(redact.Secrets(strings.ReplaceAll(reason.Error(), "lockd: ", "")))
 	text = strings.TrimPrefix(text, "the lock is lost: ") // the event says so
 	o.mu.Lock()
 	defer o.mu.Unlock()
