@@ -14,6 +14,7 @@ import (
 	"lockd/consensus"
 	"lockd/consensus/storage"
 	"lockd/consensus/storage/memstore"
+	"lockd/internal/formats"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/datagroup"
@@ -114,9 +115,9 @@ func TestR21DeletedReplicaNeverRunsAgain(t *testing.T) {
 		{4, 1, nil}, // no replica starts before the cluster's format is raised
 		{4, 2, nil},
 		{4, 1, nil},
-		{7, 1, []string{"start 1/0"}},
-		{7, consensus.NewReplicaID(1, 2), []string{"stop 1", "start 1/2"}},
-		{7, consensus.NewReplicaID(2, 3), []string{"stop 1", "delete 1"}},
+		{formats.Oldest, 1, []string{"start 1/0"}},
+		{formats.Oldest, consensus.NewReplicaID(1, 2), []string{"stop 1", "start 1/2"}},
+		{formats.Oldest, consensus.NewReplicaID(2, 3), []string{"stop 1", "delete 1"}},
 	} {
 		topology := aTopology(uint64(i+1), []uint64{uint64(consensus.NodeOf(step.replica))}, 0)
 		topology.ClusterFormat, topology.DataGroups[0].ReplicaIds = step.format, []uint64{uint64(step.replica)}
