@@ -19,15 +19,22 @@ const batchPath = "/v1/batch"
 func (w *world) addBatchingUsers() {
 	w.addUser(w.startProgram(adapter.Go, route{"direct-batching", w.cluster.addrs(restPort)}).user())
 	w.addUser(w.startProgram(adapter.Go, route{"relay-batching", w.relay.route.addrs}).user())
+	w.batchingUser = w.users[len(w.users)-1]
 	w.t.Cleanup(w.stopUsers) // runs before these programs are stopped
 	w.awaitBatchedGrant()
 }
 
-// awaitBatchedGrant waits until a user behind the relay gets a lock in a batch.
+// awaitBatchedGrant waits until a user behind the relay gets a lock in a batch. The client keeps contended locks out of
+// batches, and sooner or later that is each of the usual ones, so the user also takes new locks.
 func (w *world) awaitBatchedGrant() {
 	w.t.Helper()
 	before := w.relay.batchedGrants.Load()
-	w.await("a grant in a batch", func() bool { return w.relay.batchedGrants.Load() > before })
+	w.await("a grant in a batch", func() bool {
+		if h, ok := w.tryHold(w.batchingUser, []string{w.locks[1] + rand.Text()}); ok {
+			h.release()
+		}
+		return w.relay.batchedGrants.Load() > before
+	})
 }
 
 // sendLateBatches sends batches again that have had their results. One of them has released a lock without naming its

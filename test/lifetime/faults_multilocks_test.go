@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"lockd/api"
@@ -57,7 +58,7 @@ func (w *world) cycleMultilocks(name string, namespaces []string, nextLease func
 		}
 		names := make([]api.LockName, len(namespaces))
 		for i, namespace := range namespaces {
-			names[i] = api.LockName{Namespace: namespace, Lock: rand.Text()}
+			names[i] = api.LockName{Namespace: namespace, Lock: strings.Repeat(rand.Text(), 8)} // 208 bytes
 		}
 		var grant json.RawMessage
 		if err := f.send(post(multilockPath, "", multilockRequest(options, names)), &grant); err != nil {

@@ -43,9 +43,10 @@ type world struct {
 	relay        *relay
 	backups      []string // paths, the oldest first
 
-	locks   []string
-	users   []user
-	history history
+	locks        []string
+	users        []user
+	batchingUser user // one of users, behind the relay
+	history      history
 
 	patientUsers []patientUser
 	bystanders   []*bystander
