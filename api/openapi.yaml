@@ -2640,6 +2640,17 @@ components:
         id: {type: string}
         version: {type: string, description: The version of the responding node.}
         node: {type: string, description: The responding node.}
+        closures:
+          type: array
+          description: Where no lock is granted after a restore or a reset, and until about when. Omitted if empty.
+          items:
+            type: object
+            required: [closed_for_ms, until]
+            properties:
+              group: {type: integer, format: int64, minimum: 1, description: "Omitted after a restore, which closes all groups."}
+              closed_for_ms: {type: integer, format: int64, minimum: 1}
+              until: {type: string, format: date-time}
+              waiting: {type: boolean, description: "The time does not run yet, because other groups have not ended the affected leases."}
         tables:
           type: array
           description: >-

@@ -57,8 +57,6 @@ func TestUnsafeCurls(t *testing.T) {
 
 // Behind a proxy that redirects, as from http to https, "curl -f" exits with 0, and the work runs without its lock.
 func TestExamplesFailOnARedirect(t *testing.T) {
-	// This command only shows how to write a name. Nothing depends on its status.
-	const lockNameExample = `curl -fsS -X POST "$LOCKD_ADDR/v1/namespaces/jobs/locks/-/acquire?lock=a%2Fb"`
 	withExamples := []string{
 		"", ".md", ".go", ".py", ".js", ".ts", ".html", ".tmpl", ".sh", ".yml", ".yaml", ".conf", ".cfg", ".service",
 	}
@@ -72,9 +70,7 @@ func TestExamplesFailOnARedirect(t *testing.T) {
 			continue
 		}
 		for _, call := range unsafeCurls(text) {
-			if call != lockNameExample {
-				t.Errorf("%s: %q must begin with %q", name, call, safeCurl)
-			}
+			t.Errorf("%s: %q must begin with %q", name, call, safeCurl)
 		}
 	}
 }
