@@ -43,11 +43,11 @@ lint-scripts:
 	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh
 	/usr/bin/flake8 --max-line-length 120 $(PYTHON_FILES)
 	/usr/bin/mypy --strict --python-version 3.8 --cache-dir /dev/null $(PYTHON_SOURCE)
-	NODE_PATH=/usr/share/nodejs /usr/bin/eslint --config client/js/.eslintrc.json client/js internal/testing/adapter \
+	NODE_PATH=/usr/share/nodejs /usr/bin/eslint --config client/js/.eslintrc.json client/js test/internal/adapter \
 		test/lifetime/testdata
 	/usr/bin/tsc --strict --project client/js --typeRoots /opt/node-types
 	/usr/bin/tsc --strict --noEmit --allowJs --checkJs --skipLibCheck --target es2022 --lib es2022 --module commonjs \
-		--typeRoots /opt/node-types internal/testing/adapter/*.js
+		--typeRoots /opt/node-types test/internal/adapter/*.js
 
 ci:
 	.ci/run $(STEPS)
@@ -56,7 +56,7 @@ soak:
 	FOR=$(FOR) .ci/soak $(STEPS)
 
 sim:
-	go test ./internal/testing/sim -run TestSeeds -sim.seed 0 -sim.for $(or $(FOR),1m) -v -count=1 -timeout 0
+	go test ./test/internal/sim -run TestSeeds -sim.seed 0 -sim.for $(or $(FOR),1m) -v -count=1 -timeout 0
 
 lifetime:
 	FOR=$(FOR) .ci/soak lifetime

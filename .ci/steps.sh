@@ -113,8 +113,11 @@ unpack_node_types() {
   mkdir -p /opt/node-types && cp -r "$logs/nodejs/usr/share/nodejs/@types/node" /opt/node-types/
 }
 
-# test_files prints the test files outside test/ that have a line matching an expression.
-test_files() { grep -rlE --include='*_test.go' "$1" . | grep -v '^\./test/'; }
+# The suites under test/ that have steps of their own. They are named, so that tests in a new place run by default.
+suites_with_steps='compat|compose|conformance|consul|e2e|grafana|kubernetes|lifetime|openapi|packaging|upgrade'
+
+# test_files prints the test files outside those suites that have a line matching an expression.
+test_files() { grep -rlE --include='*_test.go' "$1" . | grep -Ev "^\./test/($suites_with_steps)/"; }
 # packages_of and tests_of read a list of test files. They print the packages, and a pattern for -run.
 packages_of() { xargs dirname | sort -u; }
 tests_of() { printf '^(%s)$' "$(xargs grep -hoP '^func \KTest\w+' | paste -sd '|')"; }

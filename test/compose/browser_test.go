@@ -5,8 +5,8 @@ package compose
 import (
 	"testing"
 
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
 )
 
 // The nodes listen on all addresses of their containers, and docker publishes them on

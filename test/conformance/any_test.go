@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A client that asks for any one of several locks reports and releases the one that it gets: from a retry, from the

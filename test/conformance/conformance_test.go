@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 var adapterFlag = flag.String("conformance.adapter", "", "shell command of an adapter to test in place of lockd's own")

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // Of many calls for one semaphore, only a few dozen wait at the cluster. They delay no other lock, and all get it.

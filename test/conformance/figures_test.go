@@ -17,8 +17,8 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 // These benchmarks measure the memory, files and time of each client. Run them with -benchtime 1x.

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // An operator ends the lease of a waiting client, and the first refusal is lost. The client learns of it from another

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A client waits for a hundred locks, too many for a second request each, and its node freezes. The waits still get

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testissuer"
+	"lockd/test/internal/adapter"
 )
 
 const jwtSubject = "job"

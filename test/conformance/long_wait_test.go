@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // Only one of the client's addresses works, as with a name whose IPv6 address refuses connections. The client prefers

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // In these scenarios, the cluster grants a request whose response never arrives. A client that continues under another

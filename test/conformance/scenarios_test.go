@@ -13,7 +13,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A scenario is one rule for a client, such as those of docs/any-language.md, as its users would notice it.

@@ -16,8 +16,8 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 const (

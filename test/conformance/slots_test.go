@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A client reports the slots that it holds, also if the grant comes from a retry or from the queue.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A client takes the place of an older request, and gives it up to a newer one, which it names.

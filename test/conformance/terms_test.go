@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 var leaderMetadata = map[string]string{"address": "10.0.0.7:9000"}

@@ -185,18 +185,18 @@ func TestSuiteCommandsNameWhatExists(t *testing.T) {
 func TestWrongSuiteCommands(t *testing.T) {
 	r := readRepository(t)
 	for command, want := range map[string]string{
-		"go test ./missing":                            "no Go files",
-		"go test -C test/missing .":                    "no Go files",
-		"go test -tags slow,missing ./lease":           "no tag missing",
-		"go test ./lease -run TestMissing":             "no test matches",
-		"go test ./test/e2e -run ChaosHistory":         "no test matches", // without its tag
-		"go test ./lease -bench Missing":               "no benchmark matches",
-		"go test ./lease -sim.seed 1":                  "no flag -sim.seed",
-		"go run ./internal/testing/mutation --missing": "no flag -missing",
-		"make missing":                                 "Makefile has no",
-		"make soak MISSING=1":                          "Makefile has no",
-		`make soak STEPS="sim lint"`:                   ".ci/soak has no",
-		".ci/run lint missing":                         ".ci/run has no",
+		"go test ./missing":                         "no Go files",
+		"go test -C test/missing .":                 "no Go files",
+		"go test -tags slow,missing ./lease":        "no tag missing",
+		"go test ./lease -run TestMissing":          "no test matches",
+		"go test ./test/e2e -run ChaosHistory":      "no test matches", // without its tag
+		"go test ./lease -bench Missing":            "no benchmark matches",
+		"go test ./lease -sim.seed 1":               "no flag -sim.seed",
+		"go run ./test/internal/mutation --missing": "no flag -missing",
+		"make missing":                              "Makefile has no",
+		"make soak MISSING=1":                       "Makefile has no",
+		`make soak STEPS="sim lint"`:                ".ci/soak has no",
+		".ci/run lint missing":                      ".ci/run has no",
 	} {
 		if err := r.checkCommand(command); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", command, err, want)

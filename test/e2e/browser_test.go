@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
 )
 
 // heldTokens returns the last fencing token of each held lock of a namespace.

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/faults"
-	"lockd/internal/testing/history"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
-	"lockd/internal/testing/users"
+	"lockd/test/internal/faults"
+	"lockd/test/internal/history"
+	"lockd/test/internal/users"
 )
 
 const (

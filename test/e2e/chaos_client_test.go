@@ -10,10 +10,10 @@ import (
 	"time"
 
 	lockclient "lockd/client"
-	"lockd/internal/testing/history"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
-	"lockd/internal/testing/users"
+	"lockd/test/internal/history"
+	"lockd/test/internal/users"
 )
 
 // service is the cluster as its users see it, with the records of their requests.

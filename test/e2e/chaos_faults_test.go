@@ -17,10 +17,10 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/faults"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
-	"lockd/internal/testing/users"
+	"lockd/test/internal/faults"
+	"lockd/test/internal/users"
 )
 
 var chaosFaults = flag.String("chaos.faults", "", "inject only faults whose names match this `pattern` of path.Match")

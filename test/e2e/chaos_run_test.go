@@ -18,9 +18,9 @@ import (
 	"time"
 
 	lockclient "lockd/client"
-	"lockd/internal/testing/faults"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
+	"lockd/test/internal/faults"
 )
 
 // TestChaosHoldersNeverOverlap lets commands of "lockd run" and programs with package

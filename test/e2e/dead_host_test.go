@@ -15,9 +15,9 @@ import (
 	"time"
 
 	lockclient "lockd/client"
-	"lockd/internal/testing/adapter"
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
+	"lockd/test/internal/browser"
 )
 
 func readPage(t *testing.T, url string) string {

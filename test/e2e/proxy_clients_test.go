@@ -14,8 +14,8 @@ import (
 
 	"lockd/api"
 	lockclient "lockd/client"
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 // proxiedNames are lock names that a proxy could turn into other ones.

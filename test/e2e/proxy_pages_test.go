@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	lockclient "lockd/client"
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
 )
 
 // pagesURL returns the address of the pages under a DNS name. Over plain HTTP, the browser then sends no

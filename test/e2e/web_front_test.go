@@ -19,8 +19,8 @@ import (
 	"sync"
 	"testing"
 
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
 )
 
 // This makes the picture of the README:

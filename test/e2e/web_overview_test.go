@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"testing"
 
-	"lockd/internal/testing/browser"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/browser"
 )
 
 // A visitor types a node's address, sees what clients of another node have done, and follows a failure to the runbook.

@@ -10,7 +10,7 @@ import (
 	consul "github.com/hashicorp/consul/api"
 
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A patientUser is the client of bystanders. It can hold several locks at a time.

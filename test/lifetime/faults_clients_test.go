@@ -12,7 +12,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // temptation is how long a holder keeps a lock that a fault may have freed. Ordinary users ask for

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // crowdClients starts a program for each library, directly and behind nginx. Each has the usual limit of open files, a

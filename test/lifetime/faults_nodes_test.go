@@ -6,8 +6,8 @@ import (
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 // holdThroughFault has a random client hold a random lock, and returns the lock. Ordinary users

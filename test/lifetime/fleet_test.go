@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
+	"lockd/test/internal/adapter"
 )
 
 const (

@@ -3,7 +3,7 @@ package lifetime
 import (
 	"context"
 
-	"lockd/internal/testing/adapter"
+	"lockd/test/internal/adapter"
 )
 
 // A program takes locks with one of lockd's clients, through its adapter.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 // hangLimit bounds each wait for a condition. It only guards against hanging.

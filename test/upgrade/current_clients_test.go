@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"lockd/internal/testing/adapter"
 	"lockd/internal/testing/proc"
+	"lockd/test/internal/adapter"
 )
 
 // v0.4.0 can change a TTL and end a lease only with the secret in the path. Today's clients fall back to those routes.

@@ -1,0 +1,78 @@
+package adapter
+
+import (
+	"os/exec"
+	"path/filepath"
+	"sync"
+
+	"lockd/internal/testing/proc"
+)
+
+// Client names one of lockd's clients.
+type Client string
+
+// The clients.
+const (
+	Run        Client = "run"  // lockd run
+	Hold       Client = "hold" // lockd hold
+	Go         Client = "go"
+	Python     Client = "python"
+	Asyncio    Client = "asyncio"
+	JavaScript Client = "javascript"
+)
+
+// Clients lists all clients.
+var Clients = []Client{Run, Hold, Go, Python, Asyncio, JavaScript}
+
+// Libraries lists the clients that programs import. Only their adapters have OpLead, OpWatch and TokenVariable.
+var Libraries = []Client{Go, Python, Asyncio, JavaScript}
+
+// CommandLine returns the command that starts the client's adapter. Arguments that are appended to the one of Run or
+// Hold become flags of that command. TestMain must call proc.RemoveBinary.
+func (c Client) CommandLine(t proc.T) []string {
+	t.Helper()
+	root, err := repositoryRoot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, pythonPath := filepath.Join(root, "test/internal/adapter"), filepath.Join(root, "client/python")
+	python := []string{"env", "PYTHONPATH=" + pythonPath, "python3", "-B"}
+	switch c {
+	case Run, Hold:
+		return []string{buildGoAdapter(t, root), string(c), proc.BuildBinary(t)}
+	case Go:
+		return []string{buildGoAdapter(t, root), "client"}
+	case Python:
+		return append(python, filepath.Join(dir, "python_adapter.py"))
+	case Asyncio:
+		return append(python, filepath.Join(dir, "asyncio_adapter.py"))
+	case JavaScript:
+		return []string{"node", filepath.Join(dir, "javascript_adapter.js")}
+	}
+	t.Fatalf("no client %q", c)
+	return nil
+}
+
+var repositoryRoot = sync.OnceValues(proc.RepositoryRoot)
+
+var goAdapter struct {
+	sync.Mutex
+	path string // "" until it is built
+}
+
+// buildGoAdapter builds the command goadapter once, beside lockd's binary, and returns its path.
+func buildGoAdapter(t proc.T, root string) string {
+	t.Helper()
+	goAdapter.Lock()
+	defer goAdapter.Unlock()
+	if goAdapter.path == "" {
+		path := filepath.Join(filepath.Dir(proc.BuildBinary(t)), "goadapter")
+		// The go command keeps the binaries that it runs, but links those of go build each time.
+		build := exec.Command("go", "run", "-C", root, "-exec", "cp", "./test/internal/adapter/goadapter", path)
+		if output, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build goadapter: %v: %s", err, output)
+		}
+		goAdapter.path = path
+	}
+	return goAdapter.path
+}
