@@ -124,8 +124,7 @@ tests_of() { printf '^(%s)$' "$(xargs grep -hoP '^func \KTest\w+' | paste -sd '|
 
 # These packages, and this test of sharding, take too long under the race detector for .ci/run. The soak has them.
 # shellcheck disable=SC2034 # the scripts that source this file use them
-long_race_packages='bench/load|cmd/lockd|consensus/storage|sharding/datagroup' \
-  long_race_test='^TestCertificatesAreRenewedUnderLoad$'
+long_race_packages='bench/load|cmd/lockd' long_race_test='^TestCertificatesAreRenewedUnderLoad$'
 
 # race_tests runs "go test -race" with the given flags on the packages from its input.
 #
