@@ -65,6 +65,7 @@ func (s *scene) requireFailureWithID(id string, words ...string) {
 	s.requireWords(err.Error(), append(words, clusterVariable)...)
 }
 
+// With a messy LOCKD_CLUSTER_ID, a client reads, acquires, renews and releases past another cluster's node.
 func otherCluster(s *scene) {
 	c := s.startClient(shortTTL, clusterVariable+"=\ufeff \""+strings.ToLower(s.idOf(s.cluster))+"\"\r\n")
 	s.replaceNodeOf("lock")
@@ -79,7 +80,7 @@ func otherCluster(s *scene) {
 	s.release(call, s.lock)
 }
 
-// Each address leads to another cluster once.
+// Each address leads to another cluster once. The client still retries.
 func otherClusterBehindBalancer(s *scene) {
 	c := s.startClient(longTTL, clusterVariable+"="+s.idOf(s.cluster))
 	var misrouted atomic.Int64
@@ -96,6 +97,7 @@ func otherClusterBehindBalancer(s *scene) {
 	s.release(call, s.lock)
 }
 
+// A client that reaches only other clusters fails, and names LOCKD_CLUSTER_ID and both ids.
 func onlyOtherClusters(s *scene) {
 	wanted := s.idOf(s.stranger)
 	s.requireFailureWithID(wanted, wanted, s.idOf(s.cluster))
@@ -104,7 +106,8 @@ func onlyOtherClusters(s *scene) {
 	}
 }
 
-// An older node ignores the header, and grants the lock whatever its cluster.
+// An older node ignores the header, and grants the lock whatever its cluster. The client trusts no grant without the id
+// of its cluster.
 func unnamedCluster(s *scene) {
 	s.proxy.inject(func(r request, forward handler) (response, error) {
 		r.header.Del(clusterHeader)
@@ -115,6 +118,7 @@ func unnamedCluster(s *scene) {
 	s.requireFailureWithID(s.idOf(s.stranger))
 }
 
+// A client with a malformed LOCKD_CLUSTER_ID fails without a request, and names the variable.
 func malformedClusterID(s *scene) {
 	s.requireFailureWithID("our cluster")
 	if s.proxy.requests.Load() > 0 {
@@ -122,6 +126,7 @@ func malformedClusterID(s *scene) {
 	}
 }
 
+// Without LOCKD_CLUSTER_ID, a client that reaches two clusters warns once on standard error.
 func twoClusters(s *scene) {
 	theirs := s.idOf(s.stranger)
 	var theirNode atomic.Int64

@@ -14,7 +14,8 @@ import (
 	"lockd/test/internal/adapter"
 )
 
-// Of many calls for one semaphore, only a few dozen wait at the cluster. They delay no other lock, and all get it.
+// Of many calls for one semaphore, only a few dozen wait at the cluster. They delay no other lock, and all get it. Each
+// call keeps its time limit.
 func crowd(s *scene) {
 	const calls, limit, fewDozen = 120, 3, 48
 	all := client.Permit(s.lock, limit)

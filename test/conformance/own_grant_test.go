@@ -13,16 +13,19 @@ import (
 // In these scenarios, the cluster grants a request whose response never arrives. A client that continues under another
 // key takes that grant for a rival's.
 
+// A client is not blocked by its own first attempt, whose grant an outage has hidden.
 func outageHidesGrant(s *scene) {
 	s.proxy.inject(hideGrants())
 	s.release(s.acquire(s.startClient(longTTL), rivalWait+hidingOutage, s.lock), s.lock)
 }
 
+// The same holds for several locks.
 func outageHidesMultilock(s *scene) {
 	s.proxy.inject(hideGrants())
 	s.release(s.acquire(s.startClient(longTTL), rivalWait+hidingOutage, s.lock, s.other), s.lock, s.other)
 }
 
+// The same holds for any one of several locks.
 func outageHidesAny(s *scene) {
 	s.rivalTakes(s.other)
 	s.proxy.inject(hideGrants())

@@ -24,6 +24,7 @@ type scenario struct {
 	isForLibraries bool // it does not apply to lockd run and lockd hold
 }
 
+// scenarios lists all scenarios. The comment of each function says what a correct client does.
 var scenarios = []scenario{
 	{name: "contention", run: contention},
 	{name: "lost-acquire-response", run: lostAcquireResponse},
@@ -116,6 +117,7 @@ func lostAcquireResponse(s *scene) {
 	s.release(s.acquire(s.startClient(longTTL), 0, s.lock), s.lock)
 }
 
+// A client keeps its lock although responses to its keepalives are lost.
 func lostKeepaliveResponses(s *scene) {
 	s.injectInTurn("keepalive", dropResponse, dropResponse)
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
@@ -124,7 +126,7 @@ func lostKeepaliveResponses(s *scene) {
 }
 
 // In a partition, a balancer sends each retry to some node, and most nodes may be unable to serve it. The client needs
-// more attempts than pauses of a thirtieth of the TTL would allow.
+// more attempts than pauses of a thirtieth of the TTL would allow. It keeps the lock.
 func mostlyFailingBalancer(s *scene) {
 	const refusals, ttl = 24, 2 * shortTTL
 	var keepalives atomic.Int64
@@ -157,13 +159,15 @@ func oneNodeHangs(s *scene) {
 	s.release(call, s.lock)
 }
 
+// A client that cannot renew reports the loss before a rival gets the lock.
 func allNodesHang(s *scene) {
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
 	s.proxy.inject(hang)
 	s.requireStopsFirst(call, s.lock)
 }
 
-// The time that a grant has spent on its way counts against it.
+// The time that a grant has spent on its way counts against it. The client reports the loss before a rival gets the
+// lock.
 func slowGrant(s *scene) {
 	s.proxy.inject(delayGrantsAndHang)
 	s.requireStopsFirst(s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock), s.lock)
@@ -182,14 +186,16 @@ func lateGrant(s *scene) {
 	s.requireGrant(call, s.lock)
 }
 
-// An operator takes the lock away with the TTL as its lock-delay, as lockd take does.
+// An operator takes the lock away with the TTL as its lock-delay, as lockd take does. The client reports the loss
+// before the lock-delay is over.
 func forcedRelease(s *scene) {
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock)
 	s.forceRelease(s.lock)
 	s.requireStopsFirst(call, s.lock)
 }
 
-// The lease survives with its other lock, so its keepalives still succeed.
+// The lease survives with its other lock, so its keepalives still succeed. The client still reports the loss before the
+// lock-delay is over.
 func forcedReleaseOfOneLock(s *scene) {
 	call := s.acquire(s.startClient(shortTTL), adapter.Forever, s.lock, s.other)
 	s.forceRelease(s.other)
@@ -220,7 +226,7 @@ func cancelledAsGranted(s *scene) {
 	s.cancelAsGranted(noFault, adapter.Acquire(adapter.Forever, s.lock))
 }
 
-// The same holds at nodes that have no withdrawals.
+// The same holds at nodes that have no withdrawals. The client releases the late grant.
 func cancelledAtOlderNode(s *scene) {
 	s.cancelAsGranted(refuseWithdrawals, adapter.Acquire(adapter.Forever, s.lock))
 }
@@ -357,13 +363,14 @@ func (s *scene) rotateLeaseKey() {
 	s.cluster.do(s.t, post("/v1/access/rotate-lease-key", map[string]string{"grace": shortTTL.String()}), nil)
 }
 
-// A token works as people paste it, or as an editor saves it.
+// A token works as people paste it, or as an editor saves it. It may have a BOM, quotes, "Bearer" and a newline.
 func messyToken(s *scene) {
 	c := s.startClient(shortTTL, "LOCKD_TOKEN=\ufeff \"bearer "+s.cluster.token+"\"\r\n")
 	s.release(s.acquire(c, adapter.Forever, s.lock), s.lock)
 }
 
-// A token that cannot be repaired fails even an endless wait. The error names the variable, and hides its value.
+// A token that cannot be repaired fails even an endless wait. The error names the variable, and hides its value. No
+// request is sent.
 func malformedToken(s *scene) {
 	half := len(s.cluster.token) / 2
 	head, tail := s.cluster.token[:half], s.cluster.token[half:]

@@ -79,8 +79,8 @@ func holdAfterCrash(s *scene) {
 	}
 }
 
-// A client gives the lease of a hold its shorter TTL by the older route if a node lacks the newer one. A proxy's own
-// 404 is no reason for that, and neither response is a loss.
+// A client gives the lease of a hold its shorter TTL by the older route if a node lacks the newer one. That route has
+// the secret in its URL, so only not_found is a reason to use it, and not a proxy's own 404. Neither is a loss.
 func holdAtOlderNode(s *scene) {
 	var changes atomic.Int64
 	s.proxy.inject(func(r request, forward handler) (response, error) {
@@ -117,7 +117,7 @@ func holdLosesOneLock(s *scene) {
 	s.requireStopsFirst(call, s.other)
 }
 
-// Without its token, a late copy of a release could end a newer grant.
+// Without its token, a late copy of a release could end a newer grant. So a release has the tokens, and a key.
 func releaseNamesTokens(s *scene) {
 	c := s.startClient(longTTL)
 	for _, locks := range [][]string{{s.lock}, {s.namespace + "/a/b"}, {s.lock, s.other}} {
