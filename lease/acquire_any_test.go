@@ -63,3 +63,25 @@ func TestR40LongQueuesAreServedInOrder(t *testing.T) {
 		t.Errorf("at the end: %v, and %+v", err, s.state.Stats())
 	}
 }
+
+// The state machine never queues such a request, but a damaged snapshot could contain one.
+func TestR40CheckFindsMalformedAlternatives(t *testing.T) {
+	for name, damage := range map[string]func(*queuedRequest){
+		"held":        func(r *queuedRequest) { r.requestedLocks[1].needsGrant = false },
+		"shared":      func(r *queuedRequest) { r.requestedLocks[1].mode = modeShared },
+		"superseding": func(r *queuedRequest) { r.requestedLocks[1].supersedes = true },
+		"a Prepare":   func(r *queuedRequest) { r.transactionID.Number = 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newScript(t)
+			s.commands("acquire jobs/x,jobs/y h oneshot\nacquire jobs/x,jobs/y a oneshot any wait=9s attempt=1/1")
+			if err := s.state.checkRecords(); err != nil {
+				t.Fatalf("before the damage: %v", err)
+			}
+			damage(s.state.queuedRequests.Items()[0])
+			if err := s.state.checkRecords(); err == nil || !strings.Contains(err.Error(), "malformed alternative") {
+				t.Errorf("got %v, want a malformed alternative", err)
+			}
+		})
+	}
+}

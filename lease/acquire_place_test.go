@@ -194,3 +194,17 @@ func TestR43InvalidPlaceIsIgnored(t *testing.T) {
 		})
 	}
 }
+
+func TestR43OnlyValidKeyedWaitsHaveAPlaceKey(t *testing.T) {
+	for line, want := range map[string]bool{
+		"acquire jobs/x a oneshot wait=9s attempt=1/1 key=k":        true,
+		"acquire jobs/x a oneshot wait=9s attempt=1/1":              false,
+		"acquire jobs/x a oneshot attempt=1/1 key=k":                false,
+		"acquire jobs/x,jobs/x a oneshot wait=9s attempt=1/1 key=k": false,
+		"release jobs/x a key=k":                                    false,
+	} {
+		if _, got := PlaceKeyOf(newScript(t).build(parseCall(t, line))); got != want {
+			t.Errorf("%s: has a key: %t, want %t", line, got, want)
+		}
+	}
+}

@@ -233,3 +233,13 @@ func TestReleaseTouchesFewRecordsUnderManyWaiters(t *testing.T) {
 		c.finish()
 	}
 }
+
+func TestEachIntentCountsAsOneRecord(t *testing.T) {
+	for locks, want := range map[string]int{"far/x": 1, "far/x,far/y,far/z": 3} {
+		s := newScript(t)
+		s.commands("own far\nprepare 1 " + locks + " a")
+		if got := s.state.scratch.touchedRecords; got != want {
+			t.Errorf("a Prepare of %s has touched %d records, want %d", locks, got, want)
+		}
+	}
+}

@@ -118,3 +118,16 @@ func TestR36IntentsCountForTheirNamespace(t *testing.T) {
 		t.Errorf("a namespace with only an intent does not have %d bytes", size)
 	}
 }
+
+func TestR36PoolsAndLockDelaysCountForTheirNamespace(t *testing.T) {
+	s := newScript(t)
+	s.commands("create a\nacquire far/p:pool:1/x+y a\nrelease far/p a delay=5s")
+	pool := s.state.lockRecord(lockName{namespace: "far", lock: "p"}).slots.sizeBytes()
+	if pool == 0 {
+		t.Fatal("the lock-delay has not kept the pool")
+	}
+	size := namespaceBytes + pool + lockDelayBytes
+	if s.state.isNamespaceBelow("far", size) || !s.state.isNamespaceBelow("far", size+1) {
+		t.Errorf("a namespace with only a pool and a lock-delay does not have %d bytes", size)
+	}
+}

@@ -174,21 +174,27 @@ func (q *leaseSearch) guestLeases(namespace string) leaseSource {
 	}
 }
 
+// sourceHead is the next lease of one source of a search.
+type sourceHead struct {
+	id     ID
+	source int
+}
+
+// lessSourceHead orders heads by lease. Sources with the same lease must differ too, or one would replace the other in
+// a tree, and its remaining leases would be missed.
+func lessSourceHead(a, b sourceHead) bool {
+	c := a.id.compare(&b.id)
+	return c < 0 || c == 0 && a.source < b.source
+}
+
 // leasesFrom yields the leases of all sources that have their home here, each once and in order of id.
 func (q *leaseSearch) leasesFrom(from ID) iter.Seq[*lease] {
-	type head struct {
-		id     ID
-		source int
-	}
 	return func(yield func(*lease) bool) {
-		heads := newOrderedTree(func(a, b head) bool {
-			c := a.id.compare(&b.id)
-			return c < 0 || c == 0 && a.source < b.source
-		})
+		heads := newOrderedTree(lessSourceHead)
 		advance := func(source int) {
 			q.steps++
 			if id, found := q.sources[source](from); found {
-				heads.Set(head{id: id, source: source})
+				heads.Set(sourceHead{id: id, source: source})
 			}
 		}
 		for source := range q.sources {

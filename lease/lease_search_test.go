@@ -135,3 +135,14 @@ func TestSearchBeyondItsBudgetMissesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestSourceHeadsHaveAStrictOrder(t *testing.T) {
+	ascending := []sourceHead{{ID{1}, 0}, {ID{1}, 1}, {ID{2}, 0}, {ID{2}, 1}}
+	for i, a := range ascending {
+		for j, b := range ascending {
+			if got := lessSourceHead(a, b); got != (i < j) {
+				t.Errorf("head %d is less than head %d: %t", i, j, got)
+			}
+		}
+	}
+}

@@ -85,13 +85,22 @@ func (s *State) deriveIndexes() {
 	s.derived.recordBytes = s.computeRecordBytes()
 }
 
-// deriveLockEntries indexes the entries of all locks. It sorts them first, by a copy of their lease's id: inserting
-// them in the order of the locks would miss the processor's caches at most comparisons.
+// deriveLockEntries indexes the entries of all locks. It sorts them first: inserting them in the order of the locks
+// would miss the processor's caches at most comparisons.
 func (s *State) deriveLockEntries() {
-	type sortedEntry struct {
-		lease ID
-		entry *lockEntry
+	for _, e := range s.sortedLockEntries() {
+		s.indexLockEntry(e.entry, indexed)
 	}
+}
+
+// sortedEntry has a copy of its lease's id, so that most comparisons need not follow the pointer.
+type sortedEntry struct {
+	lease ID
+	entry *lockEntry
+}
+
+// sortedLockEntries returns the entries of all locks in the order of their index: by lease, then by lock.
+func (s *State) sortedLockEntries() []sortedEntry {
 	entries := make([]sortedEntry, 0, s.locks.Len())
 	for l := range s.locks.Scan {
 		for p := range l.allEntries {
@@ -104,9 +113,7 @@ func (s *State) deriveLockEntries() {
 		}
 		return a.entry.lock.compare(b.entry.lock)
 	})
-	for _, e := range entries {
-		s.indexLockEntry(e.entry, indexed)
-	}
+	return entries
 }
 
 // The functions that index a record add it to the derivedState if change is indexed, and remove it if
