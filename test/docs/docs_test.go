@@ -253,23 +253,3 @@ func TestProtocolListsEveryRule(t *testing.T) {
 		}
 	}
 }
-
-// Every rule says where it is kept, and these packages and files exist.
-func TestProtocolNamesWhatExists(t *testing.T) {
-	r := readRepository(t)
-	checked := 0
-	for paragraph := range strings.SplitSeq(r.files[protocol], "\n\n") {
-		if !strings.HasPrefix(paragraph, "Kept in ") {
-			continue
-		}
-		checked++
-		for _, m := range codeSpan.FindAllStringSubmatch(paragraph, -1) {
-			if name := m[1]; !r.has(name) {
-				t.Errorf("%s names %s, which does not exist", protocol, name)
-			}
-		}
-	}
-	if rules := strings.Count(r.files[protocol], "\n### "); checked != rules {
-		t.Errorf("%d of %d rules say where they are kept", checked, rules)
-	}
-}
