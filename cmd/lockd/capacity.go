@@ -20,7 +20,7 @@ func newTableSource(name string, node *sharding.Node, clients clientListeners, r
 	return func() []api.TableUsage {
 		fullest := 0.0
 		for _, l := range clients {
-			fullest = max(fullest, l.usage())
+			fullest = max(fullest, l.Usage())
 		}
 		connections := capacity.Usage(capacity.Connections, fullest)
 		waits := capacity.Usage(capacity.Waits, rest.WaitUsage())

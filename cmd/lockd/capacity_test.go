@@ -2,8 +2,6 @@ package main
 
 import (
 	"bytes"
-	"net"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -45,29 +43,4 @@ func TestTableWarningsAreRare(t *testing.T) {
 			t.Errorf("at %v: %q, want %q", step.at, got, step.want)
 		}
 	}
-}
-
-func TestIdleConnectionsDoNotCountAsUsed(t *testing.T) {
-	l := &limitedListener{maxConns: 4}
-	var conns []net.Conn
-	for range l.maxConns {
-		conn, _ := net.Pipe()
-		conns = append(conns, l.admitConn(conn))
-	}
-	want := func(usage float64) {
-		t.Helper()
-		if got := l.usage(); got != usage {
-			t.Errorf("the usage is %v, want %v", got, usage)
-		}
-	}
-	want(0)
-	for _, conn := range conns {
-		l.trackConnState(conn, http.StateActive)
-	}
-	want(1)
-	l.trackConnState(conns[0], http.StateIdle)
-	if err := conns[1].Close(); err != nil {
-		t.Fatal(err)
-	}
-	want(0.5)
 }

@@ -1,31 +1,24 @@
 package main
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/rs/zerolog"
 
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
 )
 
-// certificateTest is a certificate in files, with the log of the node that serves it.
+// certificateTest is a certificate in files.
 type certificateTest struct {
-	*servedCertificate
 	config    Config
 	t         *testing.T
 	authority *testca.Authority
-	logs      bytes.Buffer
 }
 
 func newCertificateTest(t *testing.T) *certificateTest {
@@ -36,10 +29,6 @@ func newCertificateTest(t *testing.T) *certificateTest {
 	test := &certificateTest{config: c, t: t, authority: testca.New(t)}
 	test.authority.IssueFiles(c.TLS.Cert, c.TLS.Key, testca.Request{DNSNames: []string{"first"}})
 	test.write(c.TLS.ClientCA, test.read(test.authority.File()))
-	var err error
-	if test.servedCertificate, err = loadServedCertificate(c, zerolog.New(&test.logs)); err != nil {
-		t.Fatal(err)
-	}
 	return test
 }
 
@@ -72,85 +61,6 @@ func (c *certificateTest) httpClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: c.roots()}}}
 }
 
-// reload looks at the files, as the node does at intervals.
-func (c *certificateTest) reload() {
-	if changed, err := c.files.Reload(); changed && err != nil {
-		c.reportFailure(err)
-	}
-}
-
-// wantServed connects, and checks the name in the certificate.
-func (c *certificateTest) wantServed(name string) {
-	c.t.Helper()
-	client, server := net.Pipe()
-	defer client.Close()
-	defer server.Close()
-	go tls.Server(server, c.listenerConfig()).Handshake()
-	conn := tls.Client(client, &tls.Config{RootCAs: c.roots(), ServerName: "127.0.0.1", NextProtos: []string{"h2", "http/1.1"}})
-	if err := conn.Handshake(); err != nil {
-		c.t.Fatal(err)
-	}
-	state := conn.ConnectionState()
-	if got := state.PeerCertificates[0].DNSNames[0]; got != name || state.NegotiatedProtocol != "http/1.1" {
-		c.t.Errorf("the certificate names %s, want %s; protocol %s", got, name, state.NegotiatedProtocol)
-	}
-}
-
-// wantLogged counts the lines since the last call that have a text.
-func (c *certificateTest) wantLogged(count int, text string) {
-	c.t.Helper()
-	if got := strings.Count(c.logs.String(), text); got != count || strings.Count(c.logs.String(), "\n") != count {
-		c.t.Errorf("%d lines with %q, want %d and no others:\n%s", got, text, count, c.logs.String())
-	}
-	c.logs.Reset()
-}
-
-func TestNewCertificateIsUsed(t *testing.T) {
-	c := newCertificateTest(t)
-	c.wantServed("first")
-	c.reload()
-	c.wantLogged(0, "files for TLS")
-	earliest := time.Now().Add(time.Hour).Truncate(time.Second)
-	c.authority.IssueFiles(c.config.TLS.Cert, c.config.TLS.Key, testca.Request{DNSNames: []string{"second"}, Lifetime: time.Hour})
-	c.reload()
-	c.reload()
-	c.wantServed("second")
-	c.wantLogged(1, "uses the new files")
-	if latest := time.Now().Add(time.Hour); c.expiresAt().Before(earliest) || c.expiresAt().After(latest) {
-		t.Errorf("expires at %v, want a time from %v to %v", c.expiresAt(), earliest, latest)
-	}
-}
-
-func TestUnusableCertificateIsLoggedOnce(t *testing.T) {
-	for name, spoil := range map[string]func(c *certificateTest){
-		"another key": func(c *certificateTest) {
-			c.authority.IssueFiles(filepath.Join(t.TempDir(), "other.pem"), c.config.TLS.Key, testca.Request{})
-		},
-		"no file": func(c *certificateTest) {
-			if err := os.Remove(c.config.TLS.Cert); err != nil {
-				t.Fatal(err)
-			}
-		},
-		"half a file": func(c *certificateTest) { c.write(c.config.TLS.Cert, c.read(c.config.TLS.Cert)[:200]) },
-		"expired": func(c *certificateTest) {
-			c.authority.IssueFiles(c.config.TLS.Cert, c.config.TLS.Key, testca.Request{DNSNames: []string{"late"}, Lifetime: -time.Hour})
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c := newCertificateTest(t)
-			spoil(c)
-			c.reload()
-			c.reload()
-			c.wantServed("first")
-			c.wantLogged(1, "keeps the old certificate")
-			c.authority.IssueFiles(c.config.TLS.Cert, c.config.TLS.Key, testca.Request{DNSNames: []string{"second"}})
-			c.reload()
-			c.wantServed("second")
-			c.wantLogged(1, "uses the new files")
-		})
-	}
-}
-
 // Both listeners for clients speak TLS, and refuse plain HTTP.
 func TestNodeServesTLS(t *testing.T) {
 	c := newCertificateTest(t)
@@ -177,22 +87,4 @@ func TestNodeServesTLS(t *testing.T) {
 			t.Errorf("plain HTTP: %s: %s", url, resp.Status)
 		}
 	}
-}
-
-// A thousand connections that never begin a handshake keep no client out.
-func TestIdleHandshakesAreClosedForNewConnections(t *testing.T) {
-	c := newCertificateTest(t)
-	s := startLimited(t, 20, func(l net.Listener) net.Listener { return tls.NewListener(l, c.listenerConfig()) })
-	for range 1000 {
-		conn, err := net.Dial("tcp", s.listener.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-	}
-	resp, err := c.httpClient().Get("https://" + s.listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
 }

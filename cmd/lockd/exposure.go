@@ -10,6 +10,7 @@ import (
 	"lockd/api"
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
+	"lockd/internal/listener"
 	"lockd/internal/source"
 	"lockd/sharding"
 )
@@ -106,7 +107,7 @@ func (e exposure) logPlainListeners(logger zerolog.Logger) {
 }
 
 // peerListener returns the listener for other nodes, restricted if necessary.
-func (e exposure) peerListener(l *limitedListener) net.Listener {
+func (e exposure) peerListener(l *listener.Listener) net.Listener {
 	if e.restrictsPeers() {
 		return restrictedPeerListener{l}
 	}
@@ -115,7 +116,7 @@ func (e exposure) peerListener(l *limitedListener) net.Listener {
 
 // restrictedPeerListener lets members connect from private networks. A join changes the cluster, and gives the new
 // node all of its data, as a backup would.
-type restrictedPeerListener struct{ *limitedListener }
+type restrictedPeerListener struct{ *listener.Listener }
 
 // CheckSource is called by package transport for each stream.
 func (restrictedPeerListener) CheckSource(remote net.Addr, isJoin bool) error {

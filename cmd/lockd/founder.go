@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"regexp"
 	"time"
 
@@ -41,7 +40,7 @@ func (c Config) founderListenTime() time.Duration {
 // queryPeers returns an error if the node must not start beside its peers. Otherwise it returns the addresses through
 // which the node joins: the given ones, or those of a cluster that runs without this node of its --cluster (R34).
 func queryPeers(ctx context.Context, config sharding.Config) (joinAddrs []string, err error) {
-	resume := config.Listener.(pausableListener).refuseConns()
+	resume := config.Listener.(pausableListener).RefuseConns()
 	defer func() { err = errors.Join(err, resume()) }()
 	if err := sharding.CheckPeerReleases(ctx, config); err != nil {
 		return nil, err
@@ -58,27 +57,6 @@ func queryPeers(ctx context.Context, config sharding.Config) (joinAddrs []string
 
 // pausableListener is the listener for peers.
 type pausableListener interface {
-	// refuseConns closes each new connection until resume is called. Nobody else may accept meanwhile.
-	refuseConns() (resume func() error)
-}
-
-func (l *limitedListener) refuseConns() (resume func() error) {
-	socket, done := l.Listener.(*net.TCPListener), make(chan struct{})
-	go func() {
-		defer close(done)
-		for {
-			conn, err := socket.Accept()
-			if err != nil {
-				return // the deadline has passed; any other error recurs for the next caller of Accept
-			}
-			conn.Close()
-		}
-	}()
-	return func() error {
-		if err := socket.SetDeadline(time.Now()); err != nil {
-			return err
-		}
-		<-done
-		return socket.SetDeadline(time.Time{})
-	}
+	// RefuseConns closes each new connection until resume is called. Nobody else may accept meanwhile.
+	RefuseConns() (resume func() error)
 }

@@ -62,7 +62,7 @@ func TestPeerListenerRefusesConnectionsUntilItResumes(t *testing.T) {
 	}
 	for _, e := range []exposure{{}, {plainPeers: []net.Addr{l.Addr()}}} {
 		peers := e.peerListener(l)
-		resume := peers.(pausableListener).refuseConns()
+		resume := peers.(pausableListener).RefuseConns()
 		if _, err := dial().Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 			t.Errorf("got %v, want EOF", err)
 		}

@@ -17,6 +17,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/listener"
 )
 
 // healthTimeout is the time limit of the check. A slower node counts as not ready.
@@ -82,7 +83,8 @@ func explainWrongScheme(err error) error {
 	if errors.Is(err, http.ErrSchemeMismatch) || isNetworkError && alert.Op == "remote error" {
 		return fmt.Errorf("%w; if the node does not serve HTTPS, %s", err, advice)
 	}
-	if refusal, ok := errors.AsType[*client.Error](err); ok && strings.Contains(refusal.Detail, plainRequestText) {
+	refusal, isRefusal := errors.AsType[*client.Error](err)
+	if isRefusal && strings.Contains(refusal.Detail, listener.PlainRequestText) {
 		return errors.New("the node serves only HTTPS: " + advice + ", such as --secure")
 	}
 	return err

@@ -19,6 +19,7 @@ import (
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/listener"
 	"lockd/lease"
 	"lockd/metrics"
 	"lockd/sharding"
@@ -159,5 +160,7 @@ func (c Config) groupQuotas() routing.Quotas {
 }
 
 func (c Config) callerQuotas(maxConns int) guard.Quotas {
-	return guard.Quotas{RequestsPerSecond: c.Quotas.CallerRate, Waits: c.Quotas.CallerWaits, AllWaits: maxWaits(maxConns)}
+	return guard.Quotas{
+		RequestsPerSecond: c.Quotas.CallerRate, Waits: c.Quotas.CallerWaits, AllWaits: listener.MaxWaits(maxConns),
+	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +24,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/cmdline"
+	"lockd/internal/listener"
 	"lockd/metrics"
 	"lockd/sharding"
 )
@@ -91,26 +91,16 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	certificate, err := loadServedCertificate(c, logger)
+	tlsFiles, err := listener.LoadTLSFiles(c.TLS.Cert, c.TLS.Key, c.TLS.ClientCA, logger)
 	if err != nil {
 		return markWrongCertificate(err)
 	}
-	clientCAs, err := loadClientCAs(c, logger)
-	if err != nil {
-		return markWrongCertificate(err)
-	}
-	if clientCAs != nil {
-		background.Go(func() { clientCAs.followFile(ctx) })
-		background.Go(func() { clientCAs.followConns(ctx) })
-	}
+	background.Go(func() { tlsFiles.Follow(ctx) })
 	clients, err := listenForClients(c, c.maxClientConns(memorySize(), files), logger)
 	if err != nil {
 		return err
 	}
 	defer clients.closeAll()
-	for _, l := range clients {
-		l.patience = acceptPatience(l.maxConns)
-	}
 	rest := clients[0]
 	peers, err := listenLimited("peer-listen", c.Addrs.PeerListen, files.peerConns, logger)
 	if err != nil {
@@ -147,24 +137,16 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	m.AddTableUsage(tables.samples)
 	activity.ReportTables(tables)
 	background.Go(func() { tables.logWarnings(ctx, logger) })
-	tlsConfig := issuedListenerConfig(node.ServedCertificate)
-	secure := func(l net.Listener) net.Listener { return tls.NewListener(l, tlsConfig) }
+	allowsPlain := false
 	switch {
-	case certificate != nil:
-		m.AddCertificate("rest", certificate.expiresAt)
-		tlsConfig = certificate.listenerConfig()
-		background.Go(func() { certificate.files.Follow(ctx, certificate.reportFailure) })
+	case c.TLS.Cert != "":
+		m.AddCertificate("rest", tlsFiles.ExpiresAt)
 	case c.servesIssuedCertificate():
 		m.AddCertificate("rest", node.Certificates().ExpiresAt)
 	default:
-		secure = func(l net.Listener) net.Listener { return optionalTLSListener{l, tlsConfig} }
+		allowsPlain = true
 	}
-	if clientCAs != nil {
-		tlsConfig = clientCAs.acceptCertificates(tlsConfig)
-		servers.observeConns(clientCAs.conns.trackConnState)
-	}
-	tlsConfig = admitHandshakes(tlsConfig, handshakeBudget())
-	servers.startAll(secure, fatal)
+	servers.startAll(listener.NewTLS(tlsFiles, node.ServedCertificate, allowsPlain), fatal)
 	admin := httpapi.NewHTTPServer(restAPI)
 	admin.BaseContext = func(net.Listener) context.Context { // its callers have all rights
 		return access.WithCaller(context.Background(), access.Operator(datadir.AdminSocket))
@@ -218,16 +200,15 @@ func openAuditLog(c Config, logger zerolog.Logger) (l *audit.Log, closeLog func(
 
 // listenLimited opens a listener with a connection limit. Its errors name the setting to
 // change.
-func listenLimited(setting, addr string, connections int, logger zerolog.Logger) (*limitedListener, error) {
-	l, err := net.Listen("tcp", addr)
+func listenLimited(setting, addr string, connections int, logger zerolog.Logger) (*listener.Listener, error) {
+	l, err := listener.Listen(addr, connections, logger)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s", setting, addr, setting)
 	}
 	if err != nil {
 		return nil, markWrongSetting(fmt.Errorf("%s: %w", setting, err))
 	}
-	sampled := func() zerolog.Logger { return logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second}) }
-	return &limitedListener{Listener: l, maxConns: connections, refusals: sampled(), slowHandshakes: sampled()}, nil
+	return l, nil
 }
 
 // notifySystemd tells systemd the state of the service, if systemd has started it. A node is

@@ -15,7 +15,7 @@ import (
 var layers = [][]string{
 	{"client/lockdtest", "cmd/lockd"},
 	{"cmd/lockd/clientcmd"},
-	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "sharding"},
+	{"bench/load", "consulapi", "httpapi", "httpapi/webui", "internal/listener", "sharding"},
 	{"sharding/datagroup", "sharding/systemgroup"},
 	{"sharding/routing"},
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
@@ -28,8 +28,8 @@ var layers = [][]string{
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
-		"docs", "internal/formats", "internal/handshake", "internal/holding", "internal/links", "internal/overload",
-		"internal/printable", "internal/redact",
+		"docs", "internal/formats", "internal/holding", "internal/links", "internal/listener/handshake",
+		"internal/overload", "internal/printable", "internal/redact",
 	},
 }
 

@@ -1,4 +1,4 @@
-package main
+package listener
 
 import (
 	"bufio"
@@ -29,7 +29,7 @@ func (b pipeBacklog) Addr() net.Addr { return &net.TCPAddr{} }
 // serveOnPipes serves a listener with room for maxConns. The path of a request says how long its handler takes.
 func serveOnPipes(t *testing.T, maxConns int) (send func(request string) net.Conn) {
 	backlog := make(pipeBacklog)
-	l := &limitedListener{Listener: backlog, maxConns: maxConns, patience: 100 * time.Millisecond, refusals: zerolog.Nop()}
+	l := &Listener{Listener: backlog, maxConns: maxConns, patience: 100 * time.Millisecond, refusals: zerolog.Nop()}
 	server := &http.Server{ReadTimeout: time.Hour, ConnState: l.trackConnState}
 	server.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		if work, err := time.ParseDuration(r.URL.Path[1:]); err == nil {

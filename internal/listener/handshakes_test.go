@@ -1,4 +1,4 @@
-package main
+package listener
 
 import (
 	"crypto/tls"
@@ -7,6 +7,7 @@ import (
 	"net"
 	"testing"
 
+	"lockd/internal/listener/handshake"
 	"lockd/internal/testing/proc"
 )
 
@@ -14,13 +15,13 @@ import (
 func TestWaitingHandshakeGivesWayToEstablishedConnections(t *testing.T) {
 	c, computing, finish := newCertificateTest(t), make(chan struct{}), make(chan struct{})
 	defer close(finish)
-	config := admitHandshakes(&tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	config := admitHandshakes(func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if hello.ServerName == "slow" {
 			computing <- struct{}{}
 			<-finish
 		}
-		return c.listenerConfig().GetConfigForClient(hello)
-	}}, 0)
+		return c.currentConfig(hello)
+	}, handshake.NewGate(0)).listenerConfig()
 	s := startLimited(t, 3, func(l net.Listener) net.Listener { return tls.NewListener(l, config) })
 	addr, holder := s.listener.Addr().String(), c.httpClient()
 	renew := func() {
@@ -52,7 +53,7 @@ func TestWaitingHandshakeGivesWayToEstablishedConnections(t *testing.T) {
 	connect("slow")
 	<-computing
 	waiter := connect("waits")
-	proc.Eventually(t, hangTimeout, "the holder is not the first to be closed", func() bool { return nextToClose() != first })
+	proc.Eventually(t, proc.Patience, "the holder is not the first to be closed", func() bool { return nextToClose() != first })
 	connect("replaces")
 	if err := <-waiter; !errors.Is(err, io.EOF) {
 		t.Errorf("the waiter got %v, want the end of its connection", err)

@@ -1,13 +1,11 @@
-package main
+package listener
 
 import (
 	"crypto/tls"
-	"fmt"
-	"net"
 	"runtime"
 	"time"
 
-	"lockd/internal/handshake"
+	"lockd/internal/listener/handshake"
 )
 
 // handshakeBudget returns how much work of handshakes may be ahead of raft and of established connections.
@@ -16,35 +14,15 @@ func handshakeBudget() time.Duration {
 	return perProcessor * time.Duration(runtime.GOMAXPROCS(0))
 }
 
-// admitHandshakes returns a listener's configuration whose handshakes pass a gate. Peers have another listener, and so
+// admitHandshakes makes each handshake pass the gate before next configures it. Peers have another listener, and so
 // never wait behind clients.
-//
-// listener must have GetConfigForClient, and its connections must come from a limitedListener that tracks their states.
-func admitHandshakes(listener *tls.Config, budget time.Duration) *tls.Config {
-	gate := handshake.NewGate(budget)
-	forClient := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		c, err := limitedConnBelow(hello.Conn)
-		if err != nil {
-			return nil, err
-		}
+func admitHandshakes(next configSource, gate *handshake.Gate) configSource {
+	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c := limitedConnBelow(hello.Conn)
 		if err := c.admission.Begin(gate, hello, c.Conn, c.setHandshakeStale); err != nil {
 			return nil, err
 		}
-		return listener.GetConfigForClient(hello)
-	}
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: forClient}
-}
-
-func limitedConnBelow(conn net.Conn) (*limitedConn, error) {
-	for {
-		switch c := conn.(type) {
-		case *limitedConn:
-			return c, nil
-		case interface{ NetConn() net.Conn }:
-			conn = c.NetConn()
-		default:
-			return nil, fmt.Errorf("a handshake on a %T cannot be admitted", conn)
-		}
+		return next(hello)
 	}
 }
 

@@ -1,9 +1,8 @@
-package main
+package listener
 
 import (
 	"container/list"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"sync"
@@ -13,52 +12,21 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"lockd/consensus/transport"
 	"lockd/httpapi/guard"
-	"lockd/internal/handshake"
+	"lockd/internal/listener/handshake"
 )
 
-// fileLimits divides the files that the process may open. At least a quarter is left for
-// the WAL, snapshots and connections that the node opens to others.
-type fileLimits struct {
-	clientConns int // accepted from clients
-	peerConns   int // accepted from other nodes; with clientConns, half of all files
-	storeTables int // open tables of Pebble, at most a quarter
-}
-
-const (
-	// maxPeerConnections is greater than the number of nodes in the largest cluster.
-	maxPeerConnections = 1024
-	// maxStoreTables is Pebble's own default.
-	maxStoreTables = 1000
-	// assumedMaxFiles is the limit that is assumed if the system sets none.
-	assumedMaxFiles = 1 << 20
-)
-
-// readFileLimits divides the process's limit of open files. The Go runtime has already
-// raised that limit to its maximum.
-func readFileLimits() (fileLimits, error) {
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return fileLimits{}, fmt.Errorf("read the limit of open files: %w", err)
-	}
-	return divideFileLimit(int(min(limit.Cur, assumedMaxFiles))), nil
-}
-
-func divideFileLimit(files int) fileLimits {
-	peers := min(files/8, maxPeerConnections)
-	return fileLimits{clientConns: files/2 - peers, peerConns: peers, storeTables: min(files/4, maxStoreTables)}
-}
-
-// maxWaits returns how many connections may have a waiting request. The others are for renewals, releases and other
+// MaxWaits returns how many connections may have a waiting request. The others are for renewals, releases and other
 // short requests: a sixteenth, and up to a quarter if that would be fewer than 256.
-func maxWaits(maxConns int) int {
+func MaxWaits(maxConns int) int {
 	return maxConns - max(maxConns/16, min(maxConns/4, 256))
 }
 
 // acceptPatience returns the patience of a listener for clients. It is shorter for a small listener, so that silent
 // connections cannot slow it to fewer than 1,000 new ones a second.
 func acceptPatience(maxConns int) time.Duration {
-	return min(time.Duration(maxConns-maxWaits(maxConns))*time.Millisecond, time.Second)
+	return min(time.Duration(maxConns-MaxWaits(maxConns))*time.Millisecond, time.Second)
 }
 
 const (
@@ -68,10 +36,12 @@ const (
 	maxRoomWait = 5 * time.Second
 )
 
-// limitedListener limits the number of open connections, because each needs memory, and the store ends the
+// Listener limits the number of open connections, because each needs memory, and the store ends the
 // process if it cannot open a file. At the limit, a new connection replaces the one that
 // has been idle for the longest time. If none becomes idle, the new connection is refused.
-type limitedListener struct {
+//
+// Serve serves clients. For other nodes, package transport uses it as a net.Listener.
+type Listener struct {
 	net.Listener
 	maxConns       int
 	patience       time.Duration  // see mustWaitForRoom; 0: new connections never wait
@@ -91,7 +61,7 @@ type limitedListener struct {
 // response. Otherwise a few hundred broken clients would occupy the connections that are kept for renewals.
 type limitedConn struct {
 	net.Conn
-	listener    *limitedListener
+	listener    *Listener
 	closed      bool
 	sparedUntil time.Time     // zero between two requests
 	idleElement *list.Element // in listener.idleConns; nil while a request is answered
@@ -103,8 +73,27 @@ type limitedConn struct {
 	admission handshake.Admission
 }
 
+var (
+	_ transport.ConnectionKeeper = (*Listener)(nil)
+	_ guard.ResettableConn       = (*limitedConn)(nil)
+	_ syscall.Conn               = (*limitedConn)(nil)
+)
+
+// Listen listens on a TCP address, and keeps at most maxConns connections open.
+func Listen(addr string, maxConns int, logger zerolog.Logger) (*Listener, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	sampled := func() zerolog.Logger { return logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second}) }
+	return &Listener{Listener: l, maxConns: maxConns, refusals: sampled(), slowHandshakes: sampled()}, nil
+}
+
+// MaxConns returns the limit of open connections.
+func (l *Listener) MaxConns() int { return l.maxConns }
+
 // Accept implements net.Listener.
-func (l *limitedListener) Accept() (net.Conn, error) {
+func (l *Listener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {
@@ -118,13 +107,14 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (l *limitedListener) Close() error {
+func (l *Listener) Close() error {
 	l.isClosed.Store(true)
 	return l.Listener.Close()
 }
 
-// usage returns the part of the limit that busy connections take. Idle ones do not count, because new ones replace them.
-func (l *limitedListener) usage() float64 {
+// Usage returns the part of the limit that busy connections take. Idle ones do not count, because new ones replace
+// them.
+func (l *Listener) Usage() float64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return float64(l.openConns-l.idleConns.Len()) / float64(max(l.maxConns, 1))
@@ -134,7 +124,7 @@ func (l *limitedListener) usage() float64 {
 // Accepting is much faster than serving. Without the wait, a burst of clients would close each other's connections
 // before their requests are read, or be refused while short requests complete, and renewals would be among them.
 // The caller holds l.mu.
-func (l *limitedListener) mustWaitForRoom(arrivedAt time.Time) bool {
+func (l *Listener) mustWaitForRoom(arrivedAt time.Time) bool {
 	if l.openConns < l.maxConns || l.patience == 0 || l.isClosed.Load() {
 		return false
 	}
@@ -145,7 +135,7 @@ func (l *limitedListener) mustWaitForRoom(arrivedAt time.Time) bool {
 }
 
 // admitConn returns nil if conn must be refused.
-func (l *limitedListener) admitConn(conn net.Conn) net.Conn {
+func (l *Listener) admitConn(conn net.Conn) net.Conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for arrivedAt := time.Now(); l.mustWaitForRoom(arrivedAt); {
@@ -173,7 +163,7 @@ func (l *limitedListener) admitConn(conn net.Conn) net.Conn {
 
 // noteClosed removes a connection from the counts. Later calls for it have no effect. The
 // caller holds l.mu.
-func (l *limitedListener) noteClosed(c *limitedConn) {
+func (l *Listener) noteClosed(c *limitedConn) {
 	if c.closed {
 		return
 	}
@@ -182,7 +172,7 @@ func (l *limitedListener) noteClosed(c *limitedConn) {
 	l.setConnIdle(c, false)
 }
 
-func (l *limitedListener) setConnIdle(c *limitedConn, idle bool) {
+func (l *Listener) setConnIdle(c *limitedConn, idle bool) {
 	switch {
 	case c.idleElement != nil && !idle:
 		l.idleConns.Remove(c.idleElement)
@@ -196,11 +186,8 @@ func (l *limitedListener) setConnIdle(c *limitedConn, idle bool) {
 // trackConnState is the http.Server.ConnState hook. Without it, the connection of a
 // waiting acquire would seem idle, because it receives no bytes. A connection stays idle
 // during its TLS handshake, so that clients which never finish one keep nobody out.
-func (l *limitedListener) trackConnState(conn net.Conn, state http.ConnState) {
-	if encrypted, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = encrypted.NetConn()
-	}
-	c := conn.(*limitedConn)
+func (l *Listener) trackConnState(conn net.Conn, state http.ConnState) {
+	c := limitedConnBelow(conn)
 	c.admission.End() // no state changes during a handshake
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -251,7 +238,7 @@ func (c *limitedConn) Write(b []byte) (int, error) {
 
 // KeepConnection implements transport.ConnectionKeeper. A connection that is kept does not
 // count as idle.
-func (l *limitedListener) KeepConnection(remote net.Addr) {
+func (l *Listener) KeepConnection(remote net.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for e := l.idleConns.Front(); e != nil; e = e.Next() {
@@ -281,8 +268,6 @@ func (c *limitedConn) SetLinger(seconds int) error {
 	return conn.SetLinger(seconds)
 }
 
-var _ guard.ResettableConn = (*limitedConn)(nil)
-
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {
 	err := c.Conn.Close()
@@ -290,4 +275,26 @@ func (c *limitedConn) Close() error {
 	defer c.listener.mu.Unlock()
 	c.listener.noteClosed(c)
 	return err
+}
+
+// RefuseConns closes each new connection until resume is called. Nobody else may accept meanwhile.
+func (l *Listener) RefuseConns() (resume func() error) {
+	socket, done := l.Listener.(*net.TCPListener), make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			conn, err := socket.Accept()
+			if err != nil {
+				return // the deadline has passed; any other error recurs for the next caller of Accept
+			}
+			conn.Close()
+		}
+	}()
+	return func() error {
+		if err := socket.SetDeadline(time.Now()); err != nil {
+			return err
+		}
+		<-done
+		return socket.SetDeadline(time.Time{})
+	}
 }

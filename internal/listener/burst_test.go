@@ -1,4 +1,4 @@
-package main
+package listener
 
 import (
 	"net"
@@ -20,7 +20,7 @@ func (endlessBacklog) Accept() (net.Conn, error) {
 
 func TestBurstDoesNotCloseAConnectionBeforeItsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &limitedListener{Listener: endlessBacklog{}, maxConns: 1, patience: time.Second, refusals: zerolog.Nop()}
+		l := &Listener{Listener: endlessBacklog{}, maxConns: 1, patience: time.Second, refusals: zerolog.Nop()}
 		accept := func(want time.Duration) net.Conn {
 			t.Helper()
 			start := time.Now()

@@ -1,4 +1,4 @@
-package main
+package listener
 
 import (
 	"bytes"
@@ -31,11 +31,11 @@ type clientCAs struct {
 }
 
 // loadClientCAs returns nil without --client-ca.
-func loadClientCAs(c Config, logger zerolog.Logger) (*clientCAs, error) {
-	if c.TLS.ClientCA == "" {
+func loadClientCAs(path string, logger zerolog.Logger) (*clientCAs, error) {
+	if path == "" {
 		return nil, nil
 	}
-	cas := &clientCAs{path: c.TLS.ClientCA, emptyDelay: emptyFileDelay, logger: logger}
+	cas := &clientCAs{path: path, emptyDelay: emptyFileDelay, logger: logger}
 	cas.file = pki.WatchedFiles{Files: []pki.NamedFile{{Setting: "client-ca", Path: cas.path}}, Use: cas.use}
 	_, err := cas.file.Reload()
 	return cas, err
@@ -85,13 +85,11 @@ func (cas *clientCAs) followConns(ctx context.Context) {
 	}
 }
 
-// acceptCertificates returns a listener's configuration that also lets clients present certificates of the CAs that
-// are current when they connect. crypto/tls resumes a session only if its certificate is still valid with those.
-//
-// listener must have GetConfigForClient. The server must pass changes of state to cas.conns.trackConnState.
-func (cas *clientCAs) acceptCertificates(listener *tls.Config) *tls.Config {
-	forClient := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		shared, err := listener.GetConfigForClient(hello)
+// acceptCertificates lets clients present certificates of the CAs that are current when they connect. crypto/tls
+// resumes a session only if its certificate is still valid with those.
+func (cas *clientCAs) acceptCertificates(next configSource) configSource {
+	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		shared, err := next(hello)
 		if err != nil {
 			return nil, err
 		}
@@ -103,5 +101,4 @@ func (cas *clientCAs) acceptCertificates(listener *tls.Config) *tls.Config {
 		}
 		return config, nil
 	}
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: forClient}
 }

@@ -1,4 +1,4 @@
-package main
+package listener
 
 import (
 	"bytes"
@@ -16,23 +16,11 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-func TestListenersHaveHalfOfTheFiles(t *testing.T) {
-	for _, files := range []int{64, 256, 1024, 20_000, assumedMaxFiles} {
-		s := divideFileLimit(files)
-		if s.clientConns+s.peerConns != files/2 || s.peerConns < 8 || s.clientConns < s.peerConns || s.storeTables > files/4 {
-			t.Errorf("of %d files: %+v", files, s)
-		}
-		if waits := (Config{}).callerQuotas(s.clientConns).AllWaits; waits < 1 || waits >= s.clientConns {
-			t.Errorf("%d of %d connections can wait", waits, s.clientConns)
-		}
-	}
-}
-
 // limited is a server with a connection limit. Its responses to /wait are delayed until
 // the test releases them.
 type limited struct {
 	t        *testing.T
-	listener *limitedListener
+	listener *Listener
 	logs     bytes.Buffer
 	waiting  chan struct{}
 	release  chan struct{}
@@ -45,7 +33,7 @@ func startLimited(t *testing.T, most int, secure func(net.Listener) net.Listener
 		t.Fatal(err)
 	}
 	s := &limited{t: t, waiting: make(chan struct{}), release: make(chan struct{})}
-	s.listener = &limitedListener{Listener: l, maxConns: most, refusals: zerolog.New(&s.logs).Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
+	s.listener = &Listener{Listener: l, maxConns: most, refusals: zerolog.New(&s.logs).Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
 	track := func(conn net.Conn, state http.ConnState) {
 		s.listener.trackConnState(conn, state)
 		if state == http.StateIdle {
@@ -81,7 +69,7 @@ func (s *limited) ask(path string) net.Conn {
 // waitForIdle waits until count responses are complete. A client can read its response before the connection is idle.
 func (s *limited) waitForIdle(count int) {
 	s.t.Helper()
-	proc.Eventually(s.t, hangTimeout, "idle connections", func() bool { return s.idled.Load() >= int64(count) })
+	proc.Eventually(s.t, proc.Patience, "idle connections", func() bool { return s.idled.Load() >= int64(count) })
 }
 
 func answered(conn net.Conn) bool {
@@ -119,7 +107,7 @@ func TestKeptConnectionsAreNotClosedForNewOnes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer inner.Close()
-	l := &limitedListener{Listener: inner, maxConns: 2, refusals: zerolog.Nop()}
+	l := &Listener{Listener: inner, maxConns: 2, refusals: zerolog.Nop()}
 	accept := func() (client, server net.Conn) {
 		t.Helper()
 		client, err := net.Dial("tcp", inner.Addr().String())
@@ -166,4 +154,29 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	if logs := s.logs.String(); strings.Count(logs, "connections are refused") != 1 || !strings.Contains(logs, "LimitNOFILE") {
 		t.Errorf("logs: %s", logs)
 	}
+}
+
+func TestIdleConnectionsDoNotCountAsUsed(t *testing.T) {
+	l := &Listener{maxConns: 4}
+	var conns []net.Conn
+	for range l.maxConns {
+		conn, _ := net.Pipe()
+		conns = append(conns, l.admitConn(conn))
+	}
+	want := func(usage float64) {
+		t.Helper()
+		if got := l.Usage(); got != usage {
+			t.Errorf("the usage is %v, want %v", got, usage)
+		}
+	}
+	want(0)
+	for _, conn := range conns {
+		l.trackConnState(conn, http.StateActive)
+	}
+	want(1)
+	l.trackConnState(conns[0], http.StateIdle)
+	if err := conns[1].Close(); err != nil {
+		t.Fatal(err)
+	}
+	want(0.5)
 }
