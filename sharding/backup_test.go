@@ -143,7 +143,7 @@ func TestRestoredBackupWithAGrantPause(t *testing.T) {
 
 func testRestoredBackupWithAGrantPause(t *testing.T) {
 	n := startNodes(t, 1)[0]
-	if err := n.countTTL(t.Context(), time.Hour); err != nil {
+	if err := n.ensureTTLBound(t.Context(), time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	within(t, 5*time.Second, "the node adopts the bound", func() bool { return n.core.Topology().LongestTTL == time.Hour })

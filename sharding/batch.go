@@ -25,21 +25,22 @@ func (r *Router) ExecuteBatch(ctx context.Context, cmd *leasepb.Command) ([]leas
 	if err != nil {
 		return nil, err
 	}
-	r.countBatchTTLs(ctx, b, cmd.GetBatch())
+	r.ensureBatchTTLBound(ctx, b, cmd.GetBatch())
 	return r.core.RunBatch(ctx, b), nil
 }
 
-// countBatchTTLs is countTTL for a batch. If the bound cannot be raised, the operations within it still continue.
-func (r *Router) countBatchTTLs(ctx context.Context, b *routing.Batch, batch *leasepb.Batch) {
+// ensureBatchTTLBound is ensureTTLBound for a batch. If the bound cannot be raised, the operations within it still
+// continue.
+func (r *Router) ensureBatchTTLBound(ctx context.Context, b *routing.Batch, batch *leasepb.Batch) {
 	var longest time.Duration
 	for _, op := range batch.Operations {
 		longest = max(longest, operationTTL(batch, op))
 	}
-	if r.countTTL(ctx, longest) == nil {
+	if r.ensureTTLBound(ctx, longest) == nil {
 		return
 	}
 	for i, op := range batch.Operations {
-		if !r.isTTLCounted(operationTTL(batch, op)) {
+		if !r.isWithinTTLBound(operationTTL(batch, op)) {
 			b.Withhold(i, errTTLNotCounted)
 		}
 	}

@@ -45,7 +45,7 @@ func TestR26ResetAnnouncesTheEndOfItsClosure(t *testing.T) {
 		end := time.Now().Add(closedFor)
 		for _, ttl := range []time.Duration{10 * time.Minute, time.Hour, 2 * time.Hour} {
 			time.Sleep(45 * time.Second) // in virtual time
-			if err := n.countTTL(t.Context(), ttl); err != nil {
+			if err := n.ensureTTLBound(t.Context(), ttl); err != nil {
 				t.Fatal(err)
 			}
 			got := closuresOf(t, n)[0]

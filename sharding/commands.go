@@ -22,22 +22,24 @@ func (r *Router) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*lea
 	if refusal := overload.NewWorkRefusal(ctx); refusal != nil && !r.isKnownAcquire(ctx, cmd) {
 		return nil, refusal
 	}
-	if err := r.countTTL(ctx, newTTL(cmd)); err != nil {
+	if err := r.ensureTTLBound(ctx, newTTL(cmd)); err != nil {
 		return nil, err
 	}
 	waits := cmd.GetAcquire().GetWaitMs() > 0
 	e, answer, err := r.core.NewCommand(cmd)
 	result, err := finishRequest(ctx, r, e, answer, err)
-	if held := (*lease.LockHeldError)(nil); waits && errors.As(err, &held) && scattered(topology.Ring, cmd.GetAcquire()) {
-		if now := r.inTheWay(ctx, cmd.GetAcquire()); len(now) > 0 {
+	held, isHeld := errors.AsType[*lease.LockHeldError](err)
+	if waits && isHeld && needsTransaction(topology.Ring, cmd.GetAcquire()) {
+		if now := r.blockingLocks(ctx, cmd.GetAcquire()); len(now) > 0 {
 			held.BlockingLocks = now
 		}
 	}
 	return result, err
 }
 
-// scattered tells whether an acquire is a transaction where it waits.
-func scattered(ring *ring.Ring, a *leasepb.Acquire) bool {
+// needsTransaction reports whether an acquire waits as a transaction: it names several namespaces, or one outside the
+// home group of its lease, and is not sent directly to the group of its locks.
+func needsTransaction(ring *ring.Ring, a *leasepb.Acquire) bool {
 	if a.ForLockGroup {
 		return false
 	}
@@ -47,22 +49,22 @@ func scattered(ring *ring.Ring, a *leasepb.Acquire) bool {
 	})
 }
 
-// lookWithin is how long inTheWay may read. On a slow network it gets up to maxLookTime, which
+// lookWithin is how long blockingLocks may read. On a slow network it gets up to maxLookTime, which
 // still fits between routing.AnswerTimeout and the limit of R13.
 const (
 	lookWithin  = 500 * time.Millisecond
 	maxLookTime = 1400 * time.Millisecond
 )
 
-// inTheWay reads the locks that keep a transaction from being granted when its wait is
+// blockingLocks reads the locks that keep a transaction from being granted when its wait is
 // over. The coordinator knows them only as they were when a group last refused the
 // transaction. Locks that cannot be read in time are left out.
-func (r *Router) inTheWay(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
+func (r *Router) blockingLocks(ctx context.Context, a *leasepb.Acquire) (blocked []*leasepb.LockView) {
 	ctx, cancel := context.WithTimeout(ctx, min(r.core.ScaleTimeout(lookWithin), maxLookTime))
 	defer cancel()
 	views := mapParallel(a.Locks, func(l *leasepb.LockRequest) *leasepb.LockView {
 		q := &shardpb.LockQuery{Namespace: l.Namespace, Lock: l.Lock, Lease: a.Lease}
-		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && stands(v, l) {
+		if v, err := queryNamespace[*leasepb.LockView](ctx, r, q.Namespace, q); err == nil && blocksRequest(v, l) {
 			return v
 		}
 		return nil
@@ -70,8 +72,8 @@ func (r *Router) inTheWay(ctx context.Context, a *leasepb.Acquire) (blocked []*l
 	return slices.DeleteFunc(views, func(v *leasepb.LockView) bool { return v == nil })
 }
 
-// stands tells whether a lock as it is keeps a lease from getting it.
-func stands(v *leasepb.LockView, l *leasepb.LockRequest) bool {
+// blocksRequest reports whether the lock in v, as read for the requesting lease, keeps l from being granted now.
+func blocksRequest(v *leasepb.LockView, l *leasepb.LockRequest) bool {
 	switch {
 	case v.Found:
 		return false
@@ -94,7 +96,7 @@ func (r *Router) ChangeTTL(ctx context.Context, id lease.ID, ttl time.Duration) 
 	if err != nil {
 		return err
 	}
-	if err := r.countTTL(ctx, ttl+time.Duration(v.LockDelayMs)*time.Millisecond); err != nil {
+	if err := r.ensureTTLBound(ctx, ttl+time.Duration(v.LockDelayMs)*time.Millisecond); err != nil {
 		return err
 	}
 	e, answer, err := r.core.NewTTLChange(id, ttl)

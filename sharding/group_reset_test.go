@@ -40,7 +40,7 @@ func testResetCountsTheNewestTTL(t *testing.T) {
 	lost := nodes[0].core.Topology().Group(1).Replicas[0]
 	n := nodes[lost%3] // another one
 	old := n.core.Topology()
-	if err := n.countTTL(t.Context(), time.Hour); err != nil {
+	if err := n.ensureTTLBound(t.Context(), time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	within(t, 5*time.Second, "the node adopts the bound", func() bool { return n.core.Topology().LongestTTL == time.Hour })

@@ -20,15 +20,16 @@ func newTTL(cmd *leasepb.Command) time.Duration {
 	return time.Duration(ms) * time.Millisecond
 }
 
-// countTTL raises the bound, if necessary, before a lease gets a TTL.
-func (r *Router) countTTL(ctx context.Context, ttl time.Duration) error {
-	if r.isTTLCounted(ttl) {
+// ensureTTLBound records in the system group that a lease may last as long as ttl. After a lost majority, the restored
+// cluster refuses grants for that long (R26), so the bound must commit before the lease does.
+func (r *Router) ensureTTLBound(ctx context.Context, ttl time.Duration) error {
+	if r.isWithinTTLBound(ttl) {
 		return nil
 	}
 	return r.raiseTTLBound(ctx, &shardpb.RaiseLongestTTL{TtlMs: ttl.Milliseconds()})
 }
 
-func (r *Router) isTTLCounted(ttl time.Duration) bool {
+func (r *Router) isWithinTTLBound(ttl time.Duration) bool {
 	greatest := systemgroup.TtlSteps[len(systemgroup.TtlSteps)-1] // a lock-delay may make ttl longer
 	return min(ttl, greatest) <= r.core.Topology().LongestTTL
 }

@@ -732,7 +732,7 @@ func TestBlockingLocks(t *testing.T) {
 		"shared, and others wait":          {&leasepb.LockView{Mode: shared, Holders: []*leasepb.Holder{{}}, QueueLength: 1}, shared, true},
 		"held by itself, others wait":      {&leasepb.LockView{Found: true, Holders: []*leasepb.Holder{{}}, QueueLength: 1}, exclusive, false},
 	} {
-		if got := stands(test.view, &leasepb.LockRequest{Mode: test.mode, Permits: 2}); got != test.want {
+		if got := blocksRequest(test.view, &leasepb.LockRequest{Mode: test.mode, Permits: 2}); got != test.want {
 			t.Errorf("%s: %v, want %v", name, got, test.want)
 		}
 	}

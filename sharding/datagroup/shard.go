@@ -322,8 +322,8 @@ func (s *Shard) Restore(r io.Reader) (install func(), err error) {
 }
 
 // ServeCommand proposes a command that another node has sent, and calls answered with the outcome.
-// g is this replica. cancel tells that the sender does not need the answer proto.Message more, or that the
-// link to it is lost.
+// g is this replica. The caller calls cancel when the sender no longer needs the response, or when the
+// link to the sender is lost.
 func (s *Shard) ServeCommand(g routing.GroupClient, command []byte, term uint64, answered func(answer proto.Message, err error)) (cancel func(linkLost bool)) {
 	c := &routing.ReplicaCall{Replica: g, Answered: answered}
 	g.Propose(consensus.Proposal{Data: s.WithPlace(command), RequiredTerm: term, Done: c.Applied})
