@@ -114,6 +114,7 @@ func (s *State) applyAcquire(cmd *leasepb.Acquire, id ID, isRepeat bool) *leasep
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
+	s.applyResizes(&a)
 	if result := s.continueEarlierAcquire(&a); result != nil {
 		return result
 	}
@@ -277,12 +278,19 @@ func (s *State) findHeldLocks(a *acquireContext) *leasepb.Result {
 		wants = append(wants, w)
 	}
 	s.scratch.requestedLocks = wants
-	for i, r := range a.cmd.Locks {
-		if r.Resize && !s.isRepeatedRequest(a, wants[i].lock) {
-			s.resizeLock(wants[i].lock, int32(r.Limit))
+	return nil
+}
+
+// applyResizes sets the new limits that a request asks for. They stay even if the request is then refused or queued.
+func (s *State) applyResizes(a *acquireContext) {
+	for _, r := range a.cmd.Locks {
+		if !r.Resize {
+			continue
+		}
+		if name := newRequestedLock(r).lock; !s.isRepeatedRequest(a, name) {
+			s.resizeLock(name, int32(r.Limit))
 		}
 	}
-	return nil
 }
 
 // unavailableLocks returns the requested locks that the lease needs and that cannot be

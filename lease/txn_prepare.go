@@ -178,6 +178,7 @@ func (cmd prepare) apply(s *State) *leasepb.Result {
 	if refusal := s.findHeldLocks(&a); refusal != nil {
 		return refusal
 	}
+	s.applyResizes(&a)
 	if a.existingRequest != nil {
 		return s.joinRequest(&a)
 	}
