@@ -54,16 +54,15 @@ var (
 	problemContentType = []string{"application/problem+json"}
 )
 
+// beginRequest prepares a pooled value. It lists what survives, so that no field can reach the next caller by mistake.
 func (x *requestContext) beginRequest(s *Server, w http.ResponseWriter, r *http.Request) {
-	x.ResponseWriter, x.server = w, s
-	x.clientContext, x.clientAddress = r.Context(), r.RemoteAddr
-	x.startedAt = time.Now()
-	x.waitsFor, x.uncounted, x.isMultilock = waitRequest{}, 1, false
 	x.body.Reset()
-	x.matchedRoute, x.namespace, x.statusCode, x.clientGone, x.hasWaited = nil, "", 0, false, false
 	x.caller.Reset()
-	x.bySecret = secretAdmission{}
-	x.requestID = requestIDFor(r)
+	*x = requestContext{
+		ResponseWriter: w, server: s, startedAt: time.Now(), requestID: requestIDFor(r),
+		clientContext: r.Context(), clientAddress: r.RemoteAddr, uncounted: 1,
+		caller: x.caller, body: x.body, response: x.response, scratch: x.scratch, // only for their memory
+	}
 	h := w.Header()
 	h["Cache-Control"] = noStoreDirective
 	h["X-Request-Id"] = []string{x.requestID}
