@@ -148,8 +148,8 @@ func (rt *route) pattern() string {
 	return rt.path
 }
 
-// routeRecorder is an http.ResponseWriter that wants to know the route of its request, for metrics.
-type routeRecorder interface{ SetRoute(method, pattern string) }
+// RouteRecorder is an http.ResponseWriter that wants to know the route of its request, for metrics.
+type RouteRecorder interface{ SetRoute(method, pattern string) }
 
 // ServeHTTP implements http.Handler. http.ServeMux would redirect the path of a key such as
 // "a//b".
@@ -168,7 +168,7 @@ func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) error {
 		name, ok := rt.matchPath(r.URL.Path)
 		switch {
 		case ok && rt.method == r.Method:
-			if recorder, ok := w.(routeRecorder); ok {
+			if recorder, ok := w.(RouteRecorder); ok {
 				recorder.SetRoute(rt.method, rt.pattern())
 			}
 			if c, _ := access.CallerOf(r.Context()); !rt.allowsCaller(&c, s.cfg.Namespace, name) {

@@ -130,6 +130,8 @@ func (x *requestContext) Write(b []byte) (int, error) {
 	return x.ResponseWriter.Write(b)
 }
 
+var _ interface{ Unwrap() http.ResponseWriter } = (*requestContext)(nil) // for http.ResponseController
+
 func (x *requestContext) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 // replyBuffered writes x.response as the complete response. A nil error does not mean

@@ -42,12 +42,7 @@ func DecodeCommand(data []byte) (*leasepb.Command, error) {
 }
 
 // operation is the part of a command that depends on its kind. Each kind has a type for its
-// protobuf message. The type can have more methods:
-//
-//   - ownership, if the group must own some namespaces (R1);
-//   - isLeaderOnly, if the command must come from the leader of the term in which it is applied
-//     (R-time);
-//   - newKeyRecord, if the command can have an idempotency key (R8).
+// protobuf message. The type can have more methods: see operation_kinds.go.
 type operation interface {
 	// validate returns the problem of a malformed command, which the API never proposes, or "".
 	validate() string

@@ -27,7 +27,7 @@ func (s *State) isMisrouted(cmd *leasepb.Command) bool {
 	if cmd.GetBatch() != nil {
 		return true
 	}
-	if placed, ok := op.(interface{ ownership(*State) ownership }); ok {
+	if placed, ok := op.(placedOperation); ok {
 		if o := placed.ownership(s); o.elsewhere > 0 {
 			return o.here == 0
 		}

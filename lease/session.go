@@ -101,7 +101,7 @@ func (s *State) applyWithNewKey(op operation, k *keyRecord) *leasepb.Result {
 	if isWithdrawal(op) {
 		return s.withdrawKey(op.(acquire), *k)
 	}
-	if force, isForced := op.(interface{ endsNothing(*State) bool }); isForced && force.endsNothing(s) {
+	if force, isForced := op.(forcedOperation); isForced && force.endsNothing(s) {
 		if full := s.placeUnreservedKey(k); full != nil {
 			return full
 		}

@@ -243,12 +243,12 @@ func (s *State) applyOperation(term uint64, cmd *leasepb.Command) *leasepb.Resul
 		return refuseWith(leasepb.Code_INVALID, problem)
 	}
 	if cmd.Term != term {
-		if timed, ok := op.(interface{ isLeaderOnly() bool }); cmd.Term != 0 || ok && timed.isLeaderOnly() {
+		if timed, ok := op.(timedOperation); cmd.Term != 0 || ok && timed.isLeaderOnly() {
 			// R-time: the proposer no longer led the group when the command was appended.
 			return refuseWith(leasepb.Code_DROPPED, "proposed by the leader of another term")
 		}
 	}
-	if placed, ok := op.(interface{ ownership(*State) ownership }); ok {
+	if placed, ok := op.(placedOperation); ok {
 		if refusal := placed.ownership(s).refusal(); refusal != nil {
 			return refusal
 		}

@@ -49,7 +49,12 @@ type consulResponse struct {
 	status int
 }
 
-// SetRoute is called by package consulapi.
+var (
+	_ consulapi.RouteRecorder                   = (*consulResponse)(nil)
+	_ interface{ Unwrap() http.ResponseWriter } = (*consulResponse)(nil) // for http.ResponseController
+)
+
+// SetRoute implements consulapi.RouteRecorder.
 func (r *consulResponse) SetRoute(method, pattern string) { r.route = consulRoute{method, pattern} }
 
 // WriteHeader implements http.ResponseWriter.

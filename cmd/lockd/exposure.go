@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"lockd/api"
+	"lockd/consensus/transport"
 	"lockd/httpapi/guard"
 	"lockd/internal/access"
 	"lockd/internal/listener"
@@ -118,7 +119,13 @@ func (e exposure) peerListener(l *listener.Listener) net.Listener {
 // node all of its data, as a backup would.
 type restrictedPeerListener struct{ *listener.Listener }
 
-// CheckSource is called by package transport for each stream.
+var (
+	_ transport.SourceChecker    = restrictedPeerListener{}
+	_ transport.ConnectionKeeper = restrictedPeerListener{}
+	_ pausableListener           = restrictedPeerListener{}
+)
+
+// CheckSource implements transport.SourceChecker.
 func (restrictedPeerListener) CheckSource(remote net.Addr, isJoin bool) error {
 	if isJoin {
 		return source.CheckLoopback(remote.String())

@@ -9,6 +9,7 @@ import (
 
 	"lockd/consensus/storage"
 	"lockd/internal/founding"
+	"lockd/internal/listener"
 	"lockd/sharding"
 )
 
@@ -60,3 +61,5 @@ type pausableListener interface {
 	// RefuseConns closes each new connection until resume is called. Nobody else may accept meanwhile.
 	RefuseConns() (resume func() error)
 }
+
+var _ pausableListener = (*listener.Listener)(nil)

@@ -37,6 +37,8 @@ type meteredService struct {
 	logger     zerolog.Logger
 }
 
+var _ nodeService = meteredService{}
+
 // ExecuteCommand implements httpapi.Service.
 func (m meteredService) ExecuteCommand(ctx context.Context, cmd *leasepb.Command) (*leasepb.Result, error) {
 	locks := cmd.GetAcquire().GetLocks() // ExecuteCommand takes ownership of cmd

@@ -138,6 +138,8 @@ func (s *PebbleStore) stopHealthChecks() error {
 	return errors.Join(append(errs, s.healthChecks.Close())...)
 }
 
+var _ StallReporter = (*PebbleStore)(nil)
+
 // StallTime implements StallReporter.
 func (s *PebbleStore) StallTime() time.Duration {
 	return time.Duration(s.failStopFS.stalls.stallTime.Load())

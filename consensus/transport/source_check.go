@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// sourceChecker is a listener that does not serve every source address. The transport refuses streams instead of
+// SourceChecker is a listener that does not serve every source address. The transport refuses streams instead of
 // closing connections, so that the other process can show the reason.
-type sourceChecker interface {
+type SourceChecker interface {
 	// CheckSource returns an error if a process at remote may not open a stream, which may be a request to join.
 	CheckSource(remote net.Addr, isJoin bool) error
 }
@@ -24,7 +24,7 @@ func (t *Transport) checkSource(stream grpc.ServerStream, isJoin bool) error {
 
 // sourceError returns why the listener does not serve the client of a stream, or nil.
 func (t *Transport) sourceError(stream grpc.ServerStream, isJoin bool) error {
-	if checker, ok := t.cfg.Listener.(sourceChecker); ok {
+	if checker, ok := t.cfg.Listener.(SourceChecker); ok {
 		return checker.CheckSource(addressOf(stream), isJoin)
 	}
 	return nil

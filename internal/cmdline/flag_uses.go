@@ -30,6 +30,8 @@ type recordedValue struct {
 	uses  FlagUses
 }
 
+var _ Wrapper = (*recordedValue)(nil)
+
 func (v *recordedValue) Unwrap() pflag.Value { return v.Value }
 
 func (v *recordedValue) Set(text string) error {

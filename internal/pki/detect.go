@@ -29,5 +29,7 @@ type peekedConn struct {
 // Read implements net.Conn. It is called by one goroutine at a time.
 func (c *peekedConn) Read(b []byte) (int, error) { return c.reader.Read(b) }
 
+var _ interface{ NetConn() net.Conn } = (*peekedConn)(nil) // package listener looks below it
+
 // NetConn returns the connection that DetectTLS was given, as tls.Conn does.
 func (c *peekedConn) NetConn() net.Conn { return c.Conn }

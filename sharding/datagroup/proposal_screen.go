@@ -3,9 +3,12 @@ package datagroup
 import (
 	"fmt"
 
+	"lockd/consensus"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 )
+
+var _ consensus.ProposalScreener = (*Shard)(nil)
 
 // ScreenProposal returns the result of a command that the leader must not append now, or nil. Package consensus calls
 // it before the leader appends the command.

@@ -21,6 +21,8 @@ const (
 	homeHashBytes = 8
 )
 
+var _ overload.Machine = (*Shard)(nil)
+
 // OverloadPolicy tells the replica which requests go first, and which it may refuse (R35).
 func (s *Shard) OverloadPolicy() *overload.Policy { return s.policy }
 

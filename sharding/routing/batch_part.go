@@ -29,6 +29,8 @@ type batchPart struct {
 	hasEndedInDoubt bool
 }
 
+var _ divisibleJob = (*batchPart)(nil)
+
 // hasMoved implements divisibleJob.
 func (p *batchPart) hasMoved() bool {
 	current := p.batch.requests.Topology().Ring

@@ -28,6 +28,11 @@ type NamespaceScan struct {
 // rangedAnswer is an answer that names the ranges of hashes to which it applies.
 type rangedAnswer interface{ GetRanges() []*leasepb.HashRange }
 
+var (
+	_ rangedAnswer = (*shardpb.Page)(nil)
+	_ rangedAnswer = (*shardpb.InFlight)(nil)
+)
+
 func (j *NamespaceScan) handleResponse(now time.Duration, s *leaderSearch, r response) bool {
 	if r.kind != result {
 		return j.QueryRequest.handleResponse(now, s, r)

@@ -47,6 +47,8 @@ func isParallel(cmd *leasepb.Command, several bool) bool {
 	return (several || cmd.Key != nil) && slices.ContainsFunc(release.Locks, isElsewhere)
 }
 
+var _ delegatingJob = (*parallelRelease)(nil)
+
 // needsLeader implements delegatingJob.
 func (j *parallelRelease) needsLeader() bool { return j.asksForLease }
 

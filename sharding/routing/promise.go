@@ -36,6 +36,8 @@ func (d *Promise) Abandon() {
 // LoseLink implements PendingAnswer.
 func (d *Promise) LoseLink() { d.Abandon() }
 
+var _ PendingAnswer = (*Promise)(nil)
+
 // Then implements PendingAnswer.
 func (d *Promise) Then(f func(proto.Message, error)) {
 	if d.IsSettled {

@@ -29,6 +29,8 @@ type GroupClient interface {
 	AppliedIndex() uint64
 }
 
+var _ GroupClient = (*consensus.Group)(nil)
+
 // QueryReplica sends a query to this node's replica of a group. Some queries are about the
 // replica, and its state machine cannot answer them.
 func QueryReplica(g GroupClient, query proto.Message, done func(any, error)) {

@@ -5,12 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"lockd/consensus"
 	"lockd/internal/access"
 	"lockd/sharding/shardpb"
 )
-
-var _ consensus.ReplayEstimator = (*StateMachine)(nil)
 
 // withTokens returns a state machine with n tokens. The later a token is in the list, the earlier it expires: the last
 // one after 1 s, the one before it after 2 s, and so on.

@@ -1,6 +1,9 @@
 package systemgroup
 
-import "lockd/sharding/shardpb"
+import (
+	"lockd/consensus"
+	"lockd/sharding/shardpb"
+)
 
 // The tokens, grants and idempotency keys are immutable lists, which a small entry copies and decodes as a whole.
 // Snapshots that are due by the size of the log alone would let thousands of such entries pile up, and a restart would
@@ -23,6 +26,8 @@ func (s *StateMachine) countReplayWork(cmd *shardpb.SystemCommand) {
 		s.replayWork += s.accessRecordCount()
 	}
 }
+
+var _ consensus.ReplayEstimator = (*StateMachine)(nil)
 
 // IsReplayCostly implements consensus.ReplayEstimator.
 func (s *StateMachine) IsReplayCostly() bool {

@@ -14,6 +14,8 @@ import (
 // literalValue lets a flag of pflag accept the forms of package literal: "90d" and "5.0".
 type literalValue struct{ pflag.Value }
 
+var _ cmdline.Wrapper = literalValue{}
+
 func (v literalValue) Unwrap() pflag.Value { return v.Value }
 
 func (v literalValue) Set(text string) error {

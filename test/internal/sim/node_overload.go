@@ -6,6 +6,8 @@ import (
 	"lockd/internal/overload"
 )
 
+var _ overload.Machine = (*checkedMachine)(nil)
+
 // OverloadPolicy implements overload.Machine. In one of five runs the window has room for one entry, and whatever waits
 // behind it is overdue, so that a few clients are enough for an overload (R35). Runs with long turns keep the
 // real window: they check that waits end in time, and a Cancel does not pass the queue, which would never drain.

@@ -36,6 +36,8 @@ func (r *groupRecord) activity() groupActivity {
 	return groupActivity{len(r.entries), r.requestCount, st.IdempotencyKeys + st.Lanes}
 }
 
+var _ consensus.ProposalScreener = (*checkedMachine)(nil)
+
 // ScreenProposal passes a command to the data group's leader before it is appended.
 func (m *checkedMachine) ScreenProposal(data []byte) (refusal any) {
 	m.node.sim.reference.groupRecord(m.group).requestCount++

@@ -46,6 +46,8 @@ func (d *virtualDisk) Write(writes []storage.GroupWrite, sync bool) error {
 	return d.Store.Write(nil, true)
 }
 
+var _ storage.StallReporter = (*virtualDisk)(nil)
+
 // StallTime implements storage.StallReporter.
 func (d *virtualDisk) StallTime() time.Duration {
 	if began := d.syncBeganAt.Load(); began != nil {
