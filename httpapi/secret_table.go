@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/httpapi/internal/leasemakers"
 	"lockd/internal/access"
-	"lockd/internal/leasemakers"
 	"lockd/lease"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/httpapi/internal/leasemakers"
 	"lockd/internal/access"
-	"lockd/internal/leasemakers"
 	"lockd/lease"
 )
 

@@ -34,10 +34,10 @@ import (
 
 	"lockd/api"
 	"lockd/httpapi/guard"
+	"lockd/httpapi/internal/leasemakers"
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/access"
 	"lockd/internal/audit"
-	"lockd/internal/leasemakers"
 	"lockd/internal/links"
 )
 
