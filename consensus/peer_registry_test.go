@@ -441,7 +441,7 @@ func TestOnlyMembersAreLocated(t *testing.T) {
 	}
 }
 
-// A peer of an earlier release cannot confirm or withdraw its report of lost commits with its first greeting, and
+// A peer whose Hello may be misdirected cannot confirm or withdraw its report of lost commits with it, and
 // gets no further. Only a connection to its current address settles the matter.
 func TestReporterOfLostCommitsIsDialedAtItsNewAddress(t *testing.T) {
 	members := map[NodeID]Peer{1: {Name: "n1", Addr: "old"}, 2: {Name: "n2"}}

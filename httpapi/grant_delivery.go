@@ -102,7 +102,7 @@ func (s *Server) executeWithKey(ctx context.Context, x *requestContext, r *http.
 		return nil, err
 	}
 	cmd.Key, cmd.AtUnixMs = key, x.startedAt.UnixMilli()
-	// Only now, because a node of an earlier release must find the same hashes for a retry.
+	// Only now, because the hashes of stored keys do not cover the mark.
 	x.markJWTLease(cmp.Or(cmd.GetAcquire().GetOneShot(), cmd.GetCreateLease().GetNew()))
 	return s.service.ExecuteCommand(ctx, cmd)
 }

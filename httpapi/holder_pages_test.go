@@ -12,7 +12,7 @@ import (
 func TestHolderPagesNameTheNextOne(t *testing.T) {
 	n := start(t, &fakeService{lock: func(_ context.Context, read api.LockRead) (*leasepb.LockView, time.Duration, error) {
 		v := fakeLock(read.Namespace, read.Lock)
-		v.HoldersCount = 2
+		v.HoldersCount, v.MoreHolders = 2, true
 		return v, -1, nil
 	}})
 	for _, path := range []string{"/v1/namespaces/jobs/locks/a?consistency=linearizable", "/v1/namespaces/jobs/locks/a/verify?token=1"} {

@@ -30,7 +30,7 @@ func (x *requestContext) idempotencyKey(r *http.Request, meaning func() []byte) 
 		return nil, err
 	}
 	method, path := r.Method, x.matchedRoute.path
-	if path == "/v1/leases/revoke" { // a retry may reach an older node, which has only this route
+	if path == "/v1/leases/revoke" { // one operation has two routes, and its keys are stored under this one
 		method, path = http.MethodDelete, "/v1/leases/{lease}"
 	}
 	scope := append([]string{x.caller.Scope(), method, path, key}, x.pathVars[:]...)

@@ -253,9 +253,7 @@ func listedHolders(v *leasepb.LockView) []*leasepb.Holder {
 // writeHoldersNext writes the holders_after of the next page, if there is one.
 func (a *jsonWriter) writeHoldersNext(v *leasepb.LockView) {
 	listed := listedHolders(v)
-	// A leader of the previous release does not set MoreHolders.
-	hasMore := v.MoreHolders || v.HoldersAfter == 0 && v.HoldersCount > int64(len(listed))
-	if hasMore && len(listed) > 0 {
+	if v.MoreHolders && len(listed) > 0 {
 		a.writeUint64("holders_next", listed[len(listed)-1].Token)
 	}
 }

@@ -100,7 +100,7 @@ func wholeWait(r *leasepb.Result) time.Duration {
 	if !lease.IsNewGrant(r) {
 		return 0
 	}
-	return time.Duration(max(r.GetQueuedMs(), r.WaitedMs)) * time.Millisecond // an older leader sets only WaitedMs
+	return time.Duration(r.GetQueuedMs()) * time.Millisecond
 }
 
 func acquireOutcome(ctx context.Context, err error) metrics.AcquireOutcome {

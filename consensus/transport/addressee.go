@@ -18,7 +18,6 @@ import (
 // that is meant for another node says nothing about the process that receives it, and that process's opinion says
 // nothing about the sender. So a client names its addressee in the headers of each stream, and a server that is
 // someone else responds with codes.NotFound. That is no refusal: the client retries, as if nobody were there.
-// Earlier releases neither send nor read these headers.
 const (
 	headerToNode    = "lockd-to-node"
 	headerToName    = "lockd-to-name-bin"
@@ -99,9 +98,8 @@ func (t *Transport) identifyForeignCaller(stream grpc.ServerStream, to addressee
 	}
 }
 
-// isAboutAddress reports whether a refusal of an earlier release only means that it has met another process than it
-// expected. The texts are those of v0.2.0.
-func isAboutAddress(reason string) bool {
-	return strings.HasPrefix(reason, "expected node ") ||
-		strings.HasSuffix(reason, "give one of them the other's --cluster, or an empty data directory")
+// isRefusalOfOtherCluster reports whether a refusal only means that a stale address has led to a node of another
+// cluster. That cluster may run any release, and v0.2.0 refuses with this text instead of codes.NotFound.
+func isRefusalOfOtherCluster(reason string) bool {
+	return strings.HasSuffix(reason, "give one of them the other's --cluster, or an empty data directory")
 }

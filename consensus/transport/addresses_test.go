@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -40,7 +39,7 @@ func TestOtherProcessAtAddress(t *testing.T) {
 	}
 }
 
-// A client of v0.2.0 names no addressee, and refuses a server that it has not expected.
+// The Hello of a client that has not named this node may be meant for another.
 func TestClientThatNamesNoAddressee(t *testing.T) {
 	server := &fakeHandler{}
 	told := tellPeers(server)
@@ -55,25 +54,20 @@ func TestClientThatNamesNoAddressee(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cc.close()
-	open := func(method, cluster string) (grpc.ClientStream, error) {
+	open := func(method, cluster string) error {
 		stream, err := cc.NewStream(t.Context(), &streamDesc, method)
 		if err == nil {
 			_, err = node.greet(stream, Hello{ClusterID: cluster, Name: "n2", Node: 2, Boot: 2})
 		}
-		return stream, err
+		return err
 	}
-	if _, err := open(methodRequests, "d"); status.Code(err) != codes.NotFound {
+	if err := open(methodRequests, "d"); status.Code(err) != codes.NotFound {
 		t.Errorf("a client of another cluster gets %v", err)
 	}
-	stream, err := open(methodRequests, "c")
-	if err != nil {
+	if err := open(methodRequests, "c"); err != nil {
 		t.Fatal(err)
 	}
-	sendRefusal(stream, errors.New(`expected node 3 at this address, found node 1, "n1"`))
-	if _, err := open(methodMessages, "c"); err != nil {
-		t.Fatal(err)
-	}
-	expect(t, told, "may be misdirected: true", "may be misdirected: false")
+	expect(t, told, "may be misdirected: true")
 }
 
 // A server of v0.2.0 refuses a node of another cluster, which has only dialed a stale address.

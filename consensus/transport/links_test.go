@@ -40,13 +40,13 @@ func TestLinkNeedsBothDirections(t *testing.T) {
 	})
 }
 
-func TestPongsOfAllReleases(t *testing.T) {
+func TestPongStatus(t *testing.T) {
 	for status, want := range map[string]struct {
 		flags byte
 		links int32
 	}{
 		"":                         {0, links.Unreported},
-		"\x01":                     {pongDiskStalled, links.Unreported},
+		"\x01":                     {0, links.Unreported},
 		"\x00\x00":                 {0, 0},
 		"\x01\x04later fields":     {pongDiskStalled, 4},
 		"\x00\xff\xff\xff\xff\x7f": {0, links.Unreported},

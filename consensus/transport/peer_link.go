@@ -93,7 +93,7 @@ func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
 	h, err := t.greet(stream, own)
 	if status.Code(err) == codes.FailedPrecondition {
 		reason := status.Convert(err).Message()
-		if isAboutAddress(reason) {
+		if isRefusalOfOtherCluster(reason) {
 			return h, errOtherCluster
 		}
 		return h, &RefusedError{Reason: reason}
@@ -101,7 +101,7 @@ func (p *peer) exchangeHellos(stream grpc.ClientStream) (Hello, error) {
 	if err != nil {
 		return h, err
 	}
-	// A server of an earlier release does not check the addressee.
+	// Before the cluster has an id, the server checks only the addressee's name.
 	if err := (addressee{node: p.node, cluster: own.ClusterID}).check(h); err != nil {
 		return h, fmt.Errorf("%w: node %q (raft id %d)", err, h.Name, h.Node)
 	}
@@ -150,7 +150,7 @@ func (l *peerLink) sendPing() {
 const pongDiskStalled = 1 << 0
 
 // pongPayload returns Handler.LastSyncedCommit as a uvarint, a byte of flags, and the number of this node's links as a
-// uvarint. Earlier releases send only the first one or two, and ignore the rest.
+// uvarint. The receiver ignores any further fields.
 func (t *Transport) pongPayload() []byte {
 	payload := binary.AppendUvarint(nil, t.handler.LastSyncedCommit())
 	var flags byte
@@ -160,16 +160,14 @@ func (t *Transport) pongPayload() []byte {
 	return binary.AppendUvarint(append(payload, flags), uint64(len(t.Links())))
 }
 
-// parsePongStatus decodes what follows the commit in a pong.
+// parsePongStatus decodes what follows the commit in a pong. A malformed status reports nothing.
 func parsePongStatus(b []byte) (flags byte, linkCount int32) {
-	if len(b) == 0 {
-		return 0, links.Unreported
+	if len(b) > 0 {
+		if count, _, ok := cutUvarint(b[1:]); ok && count <= math.MaxInt32 {
+			return b[0], int32(count)
+		}
 	}
-	count, _, ok := cutUvarint(b[1:])
-	if !ok || count > math.MaxInt32 {
-		return b[0], links.Unreported
-	}
-	return b[0], int32(count)
+	return 0, links.Unreported
 }
 
 // handlePong reports the answer to a ping to the handler.

@@ -71,9 +71,7 @@ func (s *requestSession) receiveRequests(stream grpc.ServerStream) (up bool, err
 				return up, err
 			}
 			if r.kind == kindRefuse {
-				if reason := string(r.payload); !isAboutAddress(reason) {
-					s.transport.handler.RefusedByPeer(s.clientHello.Node, reason)
-				}
+				s.transport.handler.RefusedByPeer(s.clientHello.Node, string(r.payload))
 				return up, errPeerClosed
 			}
 			if !up {

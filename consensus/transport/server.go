@@ -70,9 +70,8 @@ func newGRPCServer(t *Transport) *grpc.Server {
 			if err := t.checkAddressee(stream, addressee{cluster: h.ClusterID}); err != nil {
 				return err
 			}
-			// A client of an earlier release names no addressee. But it opens the message stream only
-			// after the request stream has shown who is here, and uses neither before both are open.
-			h.MayBeMisdirected = to.node != t.currentHello().Node && name != "Messages"
+			// Before the cluster has an id, a client that expects another raft id here passes checkAddressee.
+			h.MayBeMisdirected = to.node != t.currentHello().Node
 			// RemovePeer closes the connections of a node. So the connection gets its node before
 			// the check: if the node is removed at the same time, one of the two finds it.
 			if c := connectionOf(stream); !c.node.CompareAndSwap(0, h.Node) && c.node.Load() != h.Node {

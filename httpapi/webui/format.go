@@ -1,7 +1,6 @@
 package webui
 
 import (
-	"cmp"
 	"fmt"
 	"net/url"
 	"strings"
@@ -117,13 +116,12 @@ func lastSignOfLease(l api.LeaseState) (*lastSign, error) {
 	return newLastSign(*l.HeardMillis, ttl.Milliseconds()), nil
 }
 
-// lastSignOf is lastSignOfLease for a holder in the list of waits. An older leader omits the TTL, and the longest one
-// that the lease can have is assumed.
+// lastSignOf is lastSignOfLease for a holder in the list of waits.
 func lastSignOf(h api.WaitHolder) *lastSign {
 	if h.HeardMillis == nil {
 		return nil
 	}
-	return newLastSign(*h.HeardMillis, cmp.Or(h.TTLMillis, *h.HeardMillis+h.ExpiresInMillis))
+	return newLastSign(*h.HeardMillis, h.TTLMillis)
 }
 
 func newLastSign(heardMillis, ttlMillis int64) *lastSign {

@@ -112,7 +112,7 @@ func newFakeREST(t *testing.T) *fakeREST {
 		},
 		lease: api.LeaseState{LeaseID: "a1", Owner: "alice", TTL: "30s", ExpiresInMillis: 6000, HeardMillis: new(int64(24_000))},
 		waits: api.Waits{Waits: []api.Wait{
-			{LockName: name, LeaseID: "b1", Owner: "bob", WaitedMillis: 1_560_000, Behind: []api.WaitHolder{{LeaseID: "a1", Owner: "alice", HeldMillis: 2_000_000, HeardMillis: new(int64(24_000)), ExpiresInMillis: 6000}}, BehindCount: 1},
+			{LockName: name, LeaseID: "b1", Owner: "bob", WaitedMillis: 1_560_000, Behind: []api.WaitHolder{{LeaseID: "a1", Owner: "alice", HeldMillis: 2_000_000, HeardMillis: new(int64(24_000)), ExpiresInMillis: 6000, TTLMillis: 30_000}}, BehindCount: 1},
 			{LockName: name, LeaseID: "c1", Owner: "carol", WaitedMillis: 1000},
 		}},
 		cluster: api.Cluster{

@@ -31,7 +31,7 @@ const (
 // linked if each has a working connection to the other: raft messages and their responses use different ones.
 type View map[uint64]int
 
-// Unreported is the number of links of a peer that has not reported any. Earlier releases never do.
+// Unreported is the number of links of a peer that has not reported any yet.
 const Unreported = -1
 
 // Observation is what a node knows at one moment.

@@ -23,7 +23,7 @@ func TestR39OnlyACutOffNodeClosesConnections(t *testing.T) {
 		"single node":        {nil, nil, 100, ""},
 		"one of two peers":   {View{2: 2}, []uint64{2, 3}, 100, ""},
 		"two of four peers":  {View{2: 2, 3: 2}, []uint64{2, 3, 4, 5}, 100, ""},
-		"older peers":        {View{2: Unreported}, []uint64{2, 3}, 100, ""},
+		"no report yet":      {View{2: Unreported}, []uint64{2, 3}, 100, ""},
 		"links are reopened": {nil, []uint64{2, 3}, cutOffAfter - 1, ""},
 		"no peer":            {nil, []uint64{2, 3}, cutOffAfter, "close"},
 		"one of four peers":  {View{2: 4}, []uint64{2, 3, 4, 5}, cutOffAfter, "close"},
@@ -93,13 +93,13 @@ func TestR39SuccessorHasMoreLinks(t *testing.T) {
 		view View
 		want uint64
 	}{
-		"all links":                {View{2: 2, 3: 2}, 0},
-		"dead node":                {View{2: 1}, 0},
-		"broken link":              {View{2: 2}, 2},
-		"broken link and old peer": {View{2: Unreported}, 0},
-		"link of two others":       {View{2: 1, 3: 1}, 0},
-		"two better nodes":         {View{2: 3, 3: 4}, 3},
-		"better one is no voter":   {View{2: 2, 4: 3}, 0},
+		"all links":                 {View{2: 2, 3: 2}, 0},
+		"dead node":                 {View{2: 1}, 0},
+		"broken link":               {View{2: 2}, 2},
+		"broken link and no report": {View{2: Unreported}, 0},
+		"link of two others":        {View{2: 1, 3: 1}, 0},
+		"two better nodes":          {View{2: 3, 3: 4}, 3},
+		"better one is no voter":    {View{2: 2, 4: 3}, 0},
 	} {
 		m := new(Monitor)
 		var got []uint64
