@@ -25,7 +25,11 @@ func (r *Router) KeepaliveLocks(ctx context.Context, id lease.ID, checks []*leas
 // CheckLocks implements the LockKeepaliveService of the REST API. It queries all groups at the same time, without a
 // goroutine for each, because a fleet renews all at once after an outage.
 func (r *Router) CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck) {
-	batches := routing.SplitLockChecks(r.core.Topology().Ring, id, checks)
+	topology := r.core.Topology()
+	if topology == nil {
+		return // the checks stay open, so the caller reads their locks
+	}
+	batches := routing.SplitLockChecks(topology.Ring, id, checks)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan *routing.LockCheckBatch, len(batches))
