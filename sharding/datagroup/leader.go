@@ -57,7 +57,7 @@ func newShardLeader(s *Shard, now time.Duration, term uint64) *shardLeader {
 	l.coordinator.leader, l.participant.leader, l.checkpoints.leader = l, l, l
 	l.waiting = newWaitingRequests(l)
 	l.trimmer.leader = l
-	l.transactionWindow = transactionWindow{leader: l, keys: make(map[string]int)}
+	l.transactionWindow = newTransactionWindow(l)
 	l.inherited.start(l)
 	l.waiting.adoptWaitingAttempts(now)
 	return l

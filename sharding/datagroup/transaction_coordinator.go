@@ -328,6 +328,9 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	onVote := func(now time.Duration, answer *leasepb.Result, _ error) {
 		p.openPrepare = nil
 		l.observePhase(phasePrepare, now-began)
+		if answer != nil {
+			l.transactionWindow.noteVote(p.namespace)
+		}
 		if l.coordinator.transactionAttempts[d.transaction.ID] != d || d.deciding {
 			return
 		}
@@ -339,7 +342,7 @@ func (d *transactionAttempt) sendPrepare(p *participantNamespace, queueWait time
 	}
 	p.openPrepare = sendMessage(l, lease.HashNamespace(p.namespace), routing.Message{Command: cmd}, timeout, onVote)
 	if !waitForIntents {
-		l.transactionWindow.notePrepare(p.openPrepare)
+		l.transactionWindow.notePrepare(p.openPrepare, p.namespace)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"lockd/consensus"
 	"lockd/internal/overload"
+	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/sharding/routing"
 )
@@ -14,8 +15,7 @@ const (
 	// prepareBytes is the room that one Prepare takes in the transactionWindow. It stands for the entries and messages
 	// of one participant.
 	prepareBytes = 512
-	// prepareRoomTime is how long a Prepare keeps that room at most, so that a group which is down does not stop the
-	// transactions of all others.
+	// prepareRoomTime is how long a Prepare keeps that room at most.
 	prepareRoomTime = time.Second
 	// maxWaitingAcquires bounds the queue of the transactionWindow.
 	maxWaitingAcquires = 1 << 14
@@ -32,6 +32,10 @@ const (
 // itself. It takes room until its entry is applied, and each of its Prepares until the vote. Further acquires wait
 // here, in order, and are refused by the same rule as in the replica's queue. Other commands pass them: if Prepares had
 // to wait too, two groups would each wait for the votes of the other.
+//
+// A group that is down does no work, so its Prepares must not use up the room of all others. A group counts as silent
+// once a Prepare has outlasted prepareRoomTime without any vote from it, which is unlike a group that is only busy.
+// Until it votes again, its Prepares take no room, and acquires with a lock there get no early round.
 type transactionWindow struct {
 	leader         *shardLeader
 	waiting        []*postponedAcquire
@@ -40,7 +44,16 @@ type transactionWindow struct {
 	clock          overload.Clock
 	// keys counts the retryKeys of the acquires that wait or are not applied. The state does not know these yet, so it
 	// would take their retries for new work.
-	keys map[string]int
+	keys         map[string]int
+	lastVoteAt   map[consensus.GroupID]time.Duration
+	silentGroups map[consensus.GroupID]bool
+}
+
+func newTransactionWindow(l *shardLeader) transactionWindow {
+	return transactionWindow{
+		leader: l, keys: make(map[string]int),
+		lastVoteAt: make(map[consensus.GroupID]time.Duration), silentGroups: make(map[consensus.GroupID]bool),
+	}
 }
 
 // postponedAcquire is a client's acquire that the leader will propose itself.
@@ -55,7 +68,8 @@ type postponedAcquire struct {
 
 type sentPrepare struct {
 	request *outgoing
-	until   time.Duration
+	group   consensus.GroupID
+	sentAt  time.Duration
 }
 
 // postpone takes a client's command over if it may begin a transaction, and otherwise returns nil. size is that of its
@@ -79,18 +93,44 @@ func (w *transactionWindow) postpone(cmd *leasepb.Command, size int) (result any
 }
 
 // notePrepare counts a Prepare that waits for no other request.
-func (w *transactionWindow) notePrepare(request *outgoing) {
-	w.prepares = append(w.prepares, sentPrepare{request, w.leader.now + prepareRoomTime})
+func (w *transactionWindow) notePrepare(request *outgoing, namespace string) {
+	w.prepares = append(w.prepares, sentPrepare{request, w.groupOf(namespace), w.leader.now})
+}
+
+// noteVote records that the group of a namespace has responded to a Prepare.
+func (w *transactionWindow) noteVote(namespace string) {
+	group := w.groupOf(namespace)
+	w.lastVoteAt[group] = w.leader.now
+	delete(w.silentGroups, group)
+}
+
+func (w *transactionWindow) groupOf(namespace string) consensus.GroupID {
+	return w.leader.groupForHash(lease.HashNamespace(namespace))
+}
+
+// freeRoom forgets the Prepares that take no room any more.
+func (w *transactionWindow) freeRoom() {
+	w.prepares = slices.DeleteFunc(w.prepares, func(p sentPrepare) bool {
+		isLate := !p.request.over && p.sentAt+prepareRoomTime <= w.leader.now
+		if isLate && w.lastVoteAt[p.group] < p.sentAt {
+			w.silentGroups[p.group] = true
+		}
+		return p.request.over || isLate || w.silentGroups[p.group]
+	})
+}
+
+func (w *transactionWindow) needsSilentGroup(cmd *leasepb.Command) bool {
+	isSilent := func(r *leasepb.LockRequest) bool { return w.silentGroups[w.groupOf(r.Namespace)] }
+	return len(w.silentGroups) > 0 && slices.ContainsFunc(cmd.GetAcquire().Locks, isSilent)
 }
 
 // admitAcquires begins the transactions that fit into the window, and refuses the new work that has waited too long.
 func (w *transactionWindow) admitAcquires() {
-	l := w.leader
-	w.prepares = slices.DeleteFunc(w.prepares, func(p sentPrepare) bool { return p.request.over || p.until <= l.now })
+	w.freeRoom()
 	if len(w.waiting) == 0 || !w.hasRoom() {
 		return
 	}
-	w.clock.NoteProgress(l.now)
+	w.clock.NoteProgress(w.leader.now)
 	for len(w.waiting) > 0 && w.hasRoom() {
 		a := w.waiting[0]
 		w.waiting[0], w.waiting = nil, w.waiting[1:]
@@ -109,7 +149,7 @@ func (w *transactionWindow) admit(a *postponedAcquire) {
 		w.unappliedBytes -= a.bytes
 		w.finish(a, result, err)
 	}
-	if !w.leader.coordinator.startEarlyRound(a.command, done) {
+	if w.needsSilentGroup(a.command) || !w.leader.coordinator.startEarlyRound(a.command, done) {
 		w.leader.proposeForResult(a.command, done)
 	}
 }
@@ -149,7 +189,7 @@ func (w *transactionWindow) nextWakeup() time.Duration {
 	if len(w.waiting) == 0 || len(w.prepares) == 0 {
 		return 0
 	}
-	return w.prepares[0].until
+	return w.prepares[0].sentAt + prepareRoomTime
 }
 
 // failWaiting responds to the waiting acquires when the leadership ends.

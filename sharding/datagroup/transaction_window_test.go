@@ -84,6 +84,17 @@ func TestR35SilentParticipantTakesRoomOnlyBriefly(t *testing.T) {
 		t.Errorf("the leader sleeps for %v", at-h.now)
 	}
 	h.pass(time.Millisecond)
+	sent := h.expect("try a", "try z")
+
+	// The group is silent now. Its acquires take room only for their entries, until it votes again.
+	h.serveOnce(h.ownLocks(4))
+	h.serveOnce(h.ownLocks(5))
+	h.pass(0)
+	h.expect("try a", "try z", "try a", "try z")
+	h.hear(sent[0], voteFor(sent[0], 7))
+	h.serveOnce(h.ownLocks(6))
+	h.serveOnce(h.ownLocks(7))
+	h.pass(0)
 	h.expect("try a", "try z")
 }
 
