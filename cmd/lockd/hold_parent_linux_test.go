@@ -16,6 +16,7 @@ import (
 var holdLaunchers = map[string]string{
 	"child":   `(exec "$0" hold "$@" <&3 >&4)`,
 	"wrapped": `(exec sh -c '"$0" hold "$@"; exit' "$0" "$@" <&3 >&4)`,
+	"piped":   `(exec sh -c '"$0" hold "$@" | cat' "$0" "$@" <&3 >&4)`,
 }
 
 // startHoldUnderProgram returns a lockd hold whose cmd is its program. The test has the pipes, as a forked worker has.

@@ -50,15 +50,11 @@ func (w *parentWatch) hasExited() bool {
 	return os.Getppid() != w.program.Pid
 }
 
-// isWrapper reports whether a process has merely passed its own input and output pipes on to this one.
+// isWrapper reports whether a process has merely passed its own input pipe on to this one. The output proves nothing,
+// because a wrapper may send it through a pipeline.
 func isWrapper(id int) bool {
-	for descriptor, stream := range []*os.File{os.Stdin, os.Stdout} {
-		theirs, err := os.Stat(fmt.Sprintf("/proc/%d/fd/%d", id, descriptor))
-		if err != nil || !os.SameFile(theirs, pipeInfo(stream)) {
-			return false
-		}
-	}
-	return true
+	theirs, err := os.Stat(fmt.Sprintf("/proc/%d/fd/0", id))
+	return err == nil && os.SameFile(theirs, pipeInfo(os.Stdin))
 }
 
 // isExiting reports whether /proc shows that all threads of a process have begun to exit. The kernel marks them before
