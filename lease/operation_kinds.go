@@ -9,23 +9,23 @@ type placedOperation interface {
 }
 
 var (
-_ placedOperation = acquire{}
-_ placedOperation = cancel{}
-_ placedOperation = changeLease{}
-_ placedOperation = clearRank{}
-_ placedOperation = createLease{}
-_ placedOperation = decide{}
-_ placedOperation = dropRemoteLease{}
-_ placedOperation = endLease{}
-_ placedOperation = finish{}
-_ placedOperation = forceRelease{}
-_ placedOperation = forgetLostLocks{}
-_ placedOperation = keepGrants{}
-_ placedOperation = noteLostLocks{}
-_ placedOperation = prepare{}
-_ placedOperation = register{}
-_ placedOperation = release{}
-_ placedOperation = remoteLeasesEmpty{}
+	_ placedOperation = acquire{}
+	_ placedOperation = cancel{}
+	_ placedOperation = changeLease{}
+	_ placedOperation = clearRank{}
+	_ placedOperation = createLease{}
+	_ placedOperation = decide{}
+	_ placedOperation = dropRemoteLease{}
+	_ placedOperation = endLease{}
+	_ placedOperation = finish{}
+	_ placedOperation = forceRelease{}
+	_ placedOperation = forgetLostLocks{}
+	_ placedOperation = keepGrants{}
+	_ placedOperation = noteLostLocks{}
+	_ placedOperation = prepare{}
+	_ placedOperation = register{}
+	_ placedOperation = release{}
+	_ placedOperation = remoteLeasesEmpty{}
 )
 
 // timedOperation is an operation that may have to come from the leader of the term in which it is applied (R-time).
@@ -34,17 +34,17 @@ type timedOperation interface {
 }
 
 var (
-_ timedOperation = acquire{}
-_ timedOperation = ageRecords{}
-_ timedOperation = cancel{}
-_ timedOperation = changeLease{}
-_ timedOperation = checkpointTimers{}
-_ timedOperation = decide{}
-_ timedOperation = endLockDelay{}
-_ timedOperation = expire{}
-_ timedOperation = forgetKeys{}
-_ timedOperation = forgetLanes{}
-_ timedOperation = removeIdleLeases{}
+	_ timedOperation = acquire{}
+	_ timedOperation = ageRecords{}
+	_ timedOperation = cancel{}
+	_ timedOperation = changeLease{}
+	_ timedOperation = checkpointTimers{}
+	_ timedOperation = decide{}
+	_ timedOperation = endLockDelay{}
+	_ timedOperation = expire{}
+	_ timedOperation = forgetKeys{}
+	_ timedOperation = forgetLanes{}
+	_ timedOperation = removeIdleLeases{}
 )
 
 // forcedOperation is an operator's command that can find nothing to end. Its key then has no claim to reserved room.
@@ -53,15 +53,15 @@ type forcedOperation interface {
 }
 
 var (
-_ forcedOperation = clearRank{}
-_ forcedOperation = forceRelease{}
+	_ forcedOperation = clearRank{}
+	_ forcedOperation = forceRelease{}
 )
 
 var (
-_ keyedOperation = acquire{}
-_ keyedOperation = clearRank{}
-_ keyedOperation = createLease{}
-_ keyedOperation = endLease{}
-_ keyedOperation = forceRelease{}
-_ keyedOperation = release{}
+	_ keyedOperation = acquire{}
+	_ keyedOperation = clearRank{}
+	_ keyedOperation = createLease{}
+	_ keyedOperation = endLease{}
+	_ keyedOperation = forceRelease{}
+	_ keyedOperation = release{}
 )
