@@ -1,0 +1,85 @@
+package lockhistory
+
+import (
+	"cmp"
+	"math"
+	"strings"
+
+	"github.com/tidwall/btree"
+)
+
+// evictionIndex finds the next lock that must give something up, among the jobs or among the others. Its result
+// depends only on the locks in it, and not on the order in which they came. A replica that has read a snapshot
+// therefore forgets the same holds as one that has applied the log.
+type evictionIndex struct {
+	bytes            int64
+	all, inNamespace *btree.BTreeG[*Lock] // in the order of eviction
+	namespaceBytes   map[string]int64
+	largest          *btree.BTreeG[namespaceSize]
+}
+
+type namespaceSize struct {
+	name  string
+	bytes int64
+}
+
+func newEvictionIndex() *evictionIndex {
+	return &evictionIndex{
+		all: newTree(compareForEviction),
+		inNamespace: newTree(func(a, b *Lock) int {
+			if c := strings.Compare(a.Namespace, b.Namespace); c != 0 {
+				return c
+			}
+			return compareForEviction(a, b)
+		}),
+		namespaceBytes: make(map[string]int64),
+		largest: newTree(func(a, b namespaceSize) int {
+			return cmp.Or(cmp.Compare(b.bytes, a.bytes), strings.Compare(a.name, b.name))
+		}),
+	}
+}
+
+func compareForEviction(a, b *Lock) int {
+	if c := cmp.Or(cmp.Compare(b.spareHolds, a.spareHolds), cmp.Compare(a.LastIndex, b.LastIndex)); c != 0 {
+		return c
+	}
+	return compareNames(a, b) // locks that have come from different groups can have the same index
+}
+
+func (x *evictionIndex) add(l *Lock) {
+	x.all.Set(l)
+	x.inNamespace.Set(l)
+	x.count(l.Namespace, l.size())
+}
+
+func (x *evictionIndex) remove(l *Lock) {
+	x.all.Delete(l)
+	x.inNamespace.Delete(l)
+	x.count(l.Namespace, -l.size())
+}
+
+func (x *evictionIndex) count(namespace string, bytes int64) {
+	x.bytes += bytes
+	size := namespaceSize{namespace, x.namespaceBytes[namespace]}
+	x.largest.Delete(size)
+	if size.bytes += bytes; size.bytes == 0 {
+		delete(x.namespaceBytes, namespace)
+		return
+	}
+	x.namespaceBytes[namespace] = size.bytes
+	x.largest.Set(size)
+}
+
+// next returns the lock that pays next. The index must not be empty.
+func (x *evictionIndex) next() (l *Lock) {
+	largest, _ := x.largest.Min()
+	if largest.bytes <= x.bytes/4 {
+		l, _ = x.all.Min()
+		return l
+	}
+	x.inNamespace.Ascend(&Lock{Name: Name{Namespace: largest.name}, spareHolds: math.MaxInt}, func(first *Lock) bool {
+		l = first
+		return false
+	})
+	return l
+}

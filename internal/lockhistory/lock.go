@@ -1,0 +1,114 @@
+package lockhistory
+
+import "slices"
+
+// MaxHolds is how many holds a lock keeps.
+const MaxHolds = 32
+
+// The memory of the records without their texts, in bytes. These sizes are part of the data format, because all
+// replicas must forget the same holds.
+const (
+	holdBytes = 96
+	lockBytes = 256 // with its part of the indexes
+)
+
+// End says how a hold has ended.
+type End uint8
+
+// The values are stored in snapshots.
+const (
+	Released End = iota
+	Expired
+	Forced
+)
+
+// Hold is the time from one grant of a lock to its end. It never changes.
+type Hold struct {
+	Token uint64
+	Owner string
+	// The times are Unix milliseconds from the clocks of different nodes, so the second may be the earlier one.
+	AcquiredAtMs, EndedAtMs int64
+	End                     End
+	// ExitStatus counts only with HasStatus. A holder can report it with its release.
+	HasStatus  bool
+	ExitStatus uint8
+	Reason     string // of the holder, or of whoever has forced the lock
+	ForcedBy   string
+}
+
+// HasSucceeded reports whether the holder has reported the exit status 0.
+func (h *Hold) HasSucceeded() bool { return h.HasStatus && h.ExitStatus == 0 }
+
+// isRun reports whether the hold shows how some work went. A release without a status does not.
+func (h *Hold) isRun() bool { return h.HasStatus || h.End != Released }
+
+func (h *Hold) size() int64 { return holdBytes + int64(len(h.Owner)+len(h.Reason)+len(h.ForcedBy)) }
+
+// Name identifies a lock. Hash is that of the namespace.
+type Name struct {
+	Hash            uint64
+	Namespace, Lock string
+}
+
+// Lock is the history of one lock. Once it is in a Table it never changes, so snapshots can share it.
+type Lock struct {
+	Name
+	Holds []*Hold // the oldest first; never empty
+	// LastSuccessMs is the end of the last hold that has succeeded, even if that is no longer in Holds, or 0.
+	LastSuccessMs int64
+	// IsJob is set once a hold has had an exit status.
+	IsJob bool
+	// LastIndex is the index of the event that ended the last hold. It orders locks by age, as no clock could.
+	LastIndex uint64
+
+	spareHolds int // that may go before the lock itself does
+}
+
+// withHold returns a copy with a new last hold.
+func (l *Lock) withHold(h *Hold, index uint64) *Lock {
+	next := *l
+	next.Holds = slices.Concat(l.Holds[max(0, len(l.Holds)-MaxHolds+1):], []*Hold{h})
+	next.IsJob, next.LastIndex = l.IsJob || h.HasStatus, index
+	if h.HasSucceeded() {
+		next.LastSuccessMs = h.EndedAtMs
+	}
+	return &next
+}
+
+// lastRun returns the position of the last hold that is a run, or -1.
+func (l *Lock) lastRun() int {
+	for i, h := range slices.Backward(l.Holds) {
+		if h.isRun() {
+			return i
+		}
+	}
+	return -1
+}
+
+// countSpareHolds counts all holds except the last one and the last run.
+func (l *Lock) countSpareHolds() int {
+	older := len(l.Holds) - 1
+	if run := l.lastRun(); run >= 0 && run < older {
+		return older - 1
+	}
+	return older
+}
+
+// withoutSpareHold returns a copy without the oldest spare hold, of which there must be one.
+func (l *Lock) withoutSpareHold() *Lock {
+	oldest := 0
+	if l.lastRun() == 0 {
+		oldest = 1
+	}
+	next := *l
+	next.Holds = slices.Concat(l.Holds[:oldest], l.Holds[oldest+1:])
+	return &next
+}
+
+func (l *Lock) size() int64 {
+	size := lockBytes + int64(len(l.Namespace)+len(l.Lock))
+	for _, h := range l.Holds {
+		size += h.size()
+	}
+	return size
+}
