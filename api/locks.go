@@ -137,6 +137,9 @@ type ReleaseRequest struct {
 	Token uint64 `json:"token,omitzero"`
 	// LockDelay is how long the lock stays closed to others, such as "10m".
 	LockDelay string `json:"lock_delay,omitzero"`
+	// ExitStatus, from 0 to 255, and Reason say how the work ended. They go into the lock's history.
+	ExitStatus *int   `json:"exit_status,omitzero"`
+	Reason     string `json:"reason,omitzero"`
 }
 
 // ForceReleaseRequest is the body of POST /v1/namespaces/{ns}/locks/{lock}/force-release.
@@ -247,6 +250,8 @@ type Event struct {
 	At        Time         `json:"at"`
 	Slots     List[int]    `json:"slots,omitzero"` // as in Grant
 	Resources List[string] `json:"resources,omitzero"`
+	// ExitStatus is nil unless the holder has reported one with its release.
+	ExitStatus *int `json:"exit_status,omitzero"`
 }
 
 // LeaseState is a lease as everybody may see it, without its locks.

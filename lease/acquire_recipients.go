@@ -151,6 +151,7 @@ func (s *State) removeRecipient(p *lockEntry, cmd *leasepb.Cancel) (released boo
 		return false
 	}
 	cause := endCause{eventType: leasepb.EventType_EVENT_RELEASED, reason: cancelReasonText(cmd.Reason)}
+	cause.report.isTakenBack = true
 	s.removeHolder(s.mustMutableLease(IDFromBytes(cmd.Lease)), p, cause)
 	return true
 }
@@ -235,7 +236,10 @@ func (s *State) grantsElsewhere(lease []byte, granted []lockName) (grants []*lea
 // of a one-shot lease; under any other lease, only the locks that this request was granted.
 func UndoGrant(r *leasepb.Result, isOneShot bool, atUnixMillis int64) (undo []*leasepb.Command) {
 	if isOneShot {
-		return []*leasepb.Command{{AtUnixMs: atUnixMillis, Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: r.Lease}}}}
+		return []*leasepb.Command{{
+			AtUnixMs: atUnixMillis, Ending: &leasepb.Ending{IsTakenBack: true},
+			Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{Lease: r.Lease}},
+		}}
 	}
 	for _, g := range r.Grants {
 		if i := slices.IndexFunc(undo, func(c *leasepb.Command) bool { return c.GetCancel().Lock.Namespace == g.Namespace }); i >= 0 {

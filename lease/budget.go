@@ -70,12 +70,13 @@ func (s *State) hasBudget() bool {
 }
 
 // remainingReleases returns how many more holders the entry may remove. Half of the
-// budget is for the released locks, which are then deleted or granted to others.
+// budget is for the released locks, which are then deleted or granted to others. Recording a
+// hold in the history is work of the other half.
 func (s *State) remainingReleases() int {
 	if !s.hasBudget() {
 		return math.MaxInt
 	}
-	return max(0, s.recordBudget/2-s.scratch.touchedRecords)
+	return max(0, s.recordBudget/2-s.scratch.touchedRecords-s.scratch.recordedHolds)
 }
 
 // unfinishedWork is an ended lease, or a lock, for which an earlier entry had no budget

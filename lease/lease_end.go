@@ -35,6 +35,7 @@ func (cmd endLease) apply(s *State) *leasepb.Result {
 			how.lockDelayMillis = s.forcedDelay(l, *cmd.LockDelayMs)
 		}
 	}
+	how.report = s.commandReport().ofLease()
 	if gone := s.endLease(s.mutableLease(l), how); gone {
 		return &leasepb.Result{Released: releaseMessages(s.scratch.releasedEntries)}
 	}
@@ -70,6 +71,7 @@ type endCause struct {
 	eventType       leasepb.EventType
 	reason          string
 	lockDelayMillis int64
+	report          endReport
 }
 
 func endEventType(isExpired, isForced bool) leasepb.EventType {
@@ -86,7 +88,9 @@ func endEventType(isExpired, isForced bool) leasepb.EventType {
 // gone reports that no group has locks of the lease any more; the holders that were
 // removed are then in applyScratch.releasedEntries.
 func (s *State) endLease(l *lease, how endCause) (gone bool) {
-	l.endRecord = &endedLease{id: l.id, eventType: how.eventType, lockDelayMillis: how.lockDelayMillis, reason: how.reason}
+	l.endRecord = &endedLease{
+		id: l.id, eventType: how.eventType, lockDelayMillis: how.lockDelayMillis, reason: how.reason, report: how.report,
+	}
 	return s.releaseEndedLease(l)
 }
 
@@ -213,6 +217,7 @@ type endedLease struct {
 	eventType        leasepb.EventType // released, expired or forced
 	lockDelayMillis  int64
 	reason           string
+	report           endReport     // a result of endReport.ofLease
 	unacknowledged   namespaceList // have not acknowledged Drop; only their names count
 	releasedEntries  []*lockEntry
 	keyHash          *KeyHash // idempotency key of the request that ended the lease
@@ -226,7 +231,7 @@ func (s *State) hasEnded(id ID) bool {
 }
 
 func (e *endedLease) endCause() endCause {
-	return endCause{eventType: e.eventType, reason: e.reason, lockDelayMillis: e.lockDelayMillis}
+	return endCause{eventType: e.eventType, reason: e.reason, lockDelayMillis: e.lockDelayMillis, report: e.report}
 }
 
 // reportFullyReleased reports that an ended lease has no locks left in any group.
@@ -314,6 +319,7 @@ func (s *State) DropCommands(id ID) []*leasepb.DropRemoteLease {
 		return &leasepb.DropRemoteLease{
 			Lease: e.id[:], Namespace: namespace, LockDelayMs: e.lockDelayMillis, Reason: e.reason,
 			Expired: e.eventType == leasepb.EventType_EVENT_EXPIRED, Forced: e.eventType == leasepb.EventType_EVENT_FORCED,
+			Ending: e.report.leaseMessage(),
 		}
 	})
 }

@@ -169,7 +169,10 @@ func (cmd dropRemoteLease) apply(s *State) *leasepb.Result {
 		return &leasepb.Result{}
 	}
 	l = s.mutableLease(l)
-	s.endLockEntries(l, cmd.Namespace, endCause{eventType: endEventType(cmd.Expired, cmd.Forced), reason: cmd.Reason, lockDelayMillis: cmd.LockDelayMs})
+	s.endLockEntries(l, cmd.Namespace, endCause{
+		eventType: endEventType(cmd.Expired, cmd.Forced), reason: cmd.Reason, lockDelayMillis: cmd.LockDelayMs,
+		report: s.reportOf(cmd.Ending).ofLease(),
+	})
 	if s.usesNamespace(l, cmd.Namespace) {
 		return &leasepb.Result{Released: releaseMessages(s.scratch.releasedEntries), More: true}
 	}

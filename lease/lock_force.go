@@ -87,6 +87,7 @@ func (cmd forceRelease) releaseHolders(s *State) *leasepb.Result {
 	for _, p := range s.scratch.releasedEntries {
 		l := s.mustMutableLease(p.lease)
 		how := endCause{eventType: leasepb.EventType_EVENT_FORCED, reason: cmd.Reason, lockDelayMillis: cmd.GetLockDelayMs()}
+		how.report.forcedBy = s.commandReport().forcedBy
 		if !l.isRemote { // otherwise its home group has extended the delay of the command
 			how.lockDelayMillis = s.forcedDelay(l, how.lockDelayMillis)
 			s.noteLostLock(l, lostLock{lock: p.lock, token: p.token, reason: cmd.Reason})

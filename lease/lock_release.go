@@ -204,10 +204,13 @@ func (s *State) releaseLocks(l *lease, cmd *leasepb.Release) *leasepb.Result {
 			result.Cancelled = true
 		}
 	}
+	how := endCause{
+		eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: cmd.LockDelayMs, report: s.commandReport(),
+	}
 	for _, p := range entries {
 		// The command may name a lock twice.
 		if !p.isWaiting() && s.lockEntry(id, p.lock) == p {
-			s.removeHolder(l, p, endCause{eventType: leasepb.EventType_EVENT_RELEASED, lockDelayMillis: cmd.LockDelayMs})
+			s.removeHolder(l, p, how)
 			s.scratch.releasedEntries = append(s.scratch.releasedEntries, p)
 		}
 	}

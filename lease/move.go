@@ -238,17 +238,18 @@ type MoveBatch struct {
 	Ranges         []*leasepb.HashRange
 	NamespaceCount int
 	RecordCount    int // locks, leases and idempotency keys
+	HoldCount      int // in the histories of the locks
 	// CopiesAhead is set if there are too many keys or lanes to copy while the ranges are frozen (R37). RecordCount
 	// then leaves out the keys.
 	CopiesAhead bool
 }
 
 // NextMoveBatch returns the first part of some ranges that has at most so many locks and
-// leases, and at most so many idempotency keys. It has at least one hash, however many
+// leases, and at most so many idempotency keys and recorded holds. It has at least one hash, however many
 // records belong to that. A move should be small, because the group's other work waits
 // while it exports, decodes or merges a range.
 func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
-	part := s.rangesWithKeyLimit(of, most)
+	part := s.rangesWithHoldLimit(s.rangesWithKeyLimit(of, most), most)
 	p := MoveBatch{Ranges: part}
 	last := uint64(0)
 	for n := range s.namespacesByHash(newHashRanges(part)) {
@@ -261,6 +262,7 @@ func (s *State) NextMoveBatch(of []*leasepb.HashRange, most int) MoveBatch {
 		p.RecordCount += size
 		p.NamespaceCount++
 	}
+	p.HoldCount = s.countHolds(p.Ranges)
 	isTooMany := func(n int) bool { return n > s.recordBudget && !s.followsOldRule(oldRecordTimers) }
 	keys := 0
 	for range s.keyRecords.packedIn(newHashRanges(p.Ranges)) {

@@ -27,6 +27,7 @@ func (s *State) mergeExportedRange(p *ExportedRange) {
 		}
 	}
 	s.adoptKeys(in)
+	s.copyHistories(in)
 	for r := range in.lanes.Scan {
 		s.mergeLane(r)
 	}

@@ -36,6 +36,7 @@ func (s *State) freezeRanges(m rangeMove, copiesAhead bool) {
 	c.moveHomeLeases()
 	c.createRemoteLeases()
 	c.moveHomeRecords()
+	c.moveHistories()
 	if copiesAhead {
 		s.keyRecords.movePendingTo(c.movingState.keyRecords, m.ranges)
 	} else {

@@ -171,6 +171,12 @@ const (
 	oldNoEarlyRounds oldRule = 7
 )
 
+// The rules that ended with format 8.
+const (
+	// oldNoHistory: locks have no history, and the Ending of a command is ignored.
+	oldNoHistory oldRule = 8
+)
+
 // followsOldRule reports whether the group's format is old enough for the rule to apply.
 func (s *replicatedState) followsOldRule(r oldRule) bool { return s.format <= uint64(r) }
 

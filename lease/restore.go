@@ -189,13 +189,14 @@ func CombineBackups(groups []*State, least uint64) (*State, error) {
 	return all.State, err
 }
 
-// WithoutLeases returns a state without leases, whose locks keep only their ranks. All its tokens will be greater
-// than those of s.
+// WithoutLeases returns a state without leases, whose locks keep only their ranks and histories. All its tokens will
+// be greater than those of s.
 func (s *State) WithoutLeases() *State {
 	empty := New()
 	empty.isInitialized, empty.activeRanges, empty.format, empty.counter = true, s.activeRanges, s.format, s.counter
 	empty.raiseIndexes()
 	empty.copyRanks(s)
+	empty.copyHistories(s)
 	return empty
 }
 

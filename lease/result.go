@@ -309,6 +309,9 @@ type Event struct {
 	// GrantedAtUnixMs is the time of the holder's grant, and 0 for a queue entry. Message
 	// leaves it out.
 	GrantedAtUnixMs int64
+	// ExitStatus counts only with HasExitStatus. A holder can report it with its release.
+	HasExitStatus bool
+	ExitStatus    uint8
 
 	slots *heldSlots // a pointer keeps events small and comparable
 }
@@ -330,7 +333,7 @@ const (
 
 // Message returns the event as a protobuf message.
 func (e *Event) Message() *leasepb.Event {
-	return &leasepb.Event{
+	m := &leasepb.Event{
 		Index:     e.Index,
 		Type:      e.Type,
 		Namespace: e.Namespace,
@@ -344,6 +347,10 @@ func (e *Event) Message() *leasepb.Event {
 		Slots:     e.Slots(),
 		Resources: e.Resources(),
 	}
+	if e.HasExitStatus {
+		m.ExitStatus = new(uint32(e.ExitStatus))
+	}
+	return m
 }
 
 // recordEvent adds an event about a lock entry, under the next number.

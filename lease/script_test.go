@@ -62,8 +62,8 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata/
 // with supersede it replaces others, and with any it asks for one of its locks.
 // rank=N implies supersede, and "clear LOCK [rank=N]" clears the rank of a lock.
 // place=N [moved=N] is the arrival number to which an acquire returns, and the last move before it left.
-// batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots, and
-// txn_early_test.go the one for early rounds.
+// batch_script_test.go has the commands for batches, slot_script_test.go the notation for slots,
+// txn_early_test.go the one for early rounds, and history_test.go the one for reports.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -198,6 +198,8 @@ func (s *script) command(line string) {
 		v := s.state.Lock(name.namespace, name.lock)
 		s.printf("lock %v: mode=%s limit=%d held=%d queue=%d last=%d index=%d closed=%v\n", name,
 			mode(v.Mode), v.Limit, len(v.Holders), v.QueueLength, v.LastToken, v.Index, v.InLockDelay)
+	case "history":
+		s.printHistory(parseLock(s.t, c.arg(0)).lock)
 	case "confirm":
 		s.printConfirmation(line, c)
 	case "values":
@@ -298,6 +300,9 @@ func (s *script) apply(line string, c call) {
 		}
 		if e.Reason != "" {
 			s.printf(" (%s)", e.Reason)
+		}
+		if e.HasExitStatus {
+			s.printf(" status=%d", e.ExitStatus)
 		}
 		s.printf("\n")
 		s.watchTokens(e)
@@ -649,7 +654,10 @@ func (s *script) lease(c call) ID {
 
 // build returns the command for a line of a script.
 func (s *script) build(c call) *leasepb.Command {
-	cmd := &leasepb.Command{AtUnixMs: int64(s.index), Term: c.number("term", 0)}
+	cmd := &leasepb.Command{AtUnixMs: int64(s.index), Term: c.number("term", 0), Ending: c.ending()}
+	if c.has("at") {
+		cmd.AtUnixMs = c.milliseconds("at", 0)
+	}
 	if name, ok := c.options["key"]; ok {
 		hash := hashText(name)
 		s.keys[hash] = name

@@ -27,6 +27,7 @@ func (s *State) Snapshot() *Snapshot {
 	c.endedLeases = s.endedLeases.Copy()
 	c.keyRecords = s.keyRecords.Copy()
 	c.lanes = s.lanes.Copy()
+	c.history = s.history.Snapshot()
 	c.lockIndexes.removed = slices.Clone(s.lockIndexes.removed)
 	c.tickets.bySlot = slices.Clone(s.tickets.bySlot)
 	s.generation++

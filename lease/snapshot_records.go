@@ -37,6 +37,7 @@ const (
 	recordRetentionClock      // since format 7
 	recordCopiedStream        // since format 7
 	recordInheritedRoom       // since format 7
+	recordHistory             // since format 9
 )
 
 // codeRecords writes or reads all records of a snapshot.
@@ -79,6 +80,7 @@ func (s *replicatedState) codeLiveRecords(c *snapshotCodec) {
 	codeTree(c, recordEndedLease, s.endedLeases, (*endedLease).code)
 	s.keyRecords.code(c)
 	codeTree(c, recordLane, s.lanes, (*laneRecord).code)
+	s.codeHistories(c)
 }
 
 // codeTree writes the records of a tree, or reads them into it.
@@ -407,6 +409,10 @@ func (e *endedLease) code(c *snapshotCodec) {
 	}
 	codeNumber(c, &e.lockDelayMillis)
 	c.codeText(&e.reason)
+	if !c.followsOldRule(oldNoHistory) {
+		c.codeFlags(&e.report.isTakenBack)
+		c.codeText(&e.report.forcedBy)
+	}
 	e.unacknowledged.code(c, func(f *remoteNamespace, c *snapshotCodec) { c.codeSharedText(&f.namespace) })
 	if hasKey {
 		c.codeBytes(allocated(c, &e.keyHash)[:])

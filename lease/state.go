@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"lockd/internal/lockhistory"
 	"lockd/lease/leasepb"
 )
 
@@ -57,6 +58,7 @@ type replicatedState struct {
 	endedLeases    *btree.BTreeG[*endedLease]
 	keyRecords     *keyTable
 	lanes          *btree.BTreeG[*laneRecord]
+	history        *lockhistory.Table
 }
 
 // applyScratch is the working memory of one Apply.
@@ -73,6 +75,7 @@ type applyScratch struct {
 	releasedEntries []*lockEntry           // released by the command
 	remoteReleases  []remoteLeaseNamespace // remote leases that may have lost locks
 	touchedRecords  int
+	recordedHolds   int // in the history
 	hasNoBudget     bool // for steps of moves and for restores
 	// droppedResult is the memory of a result that is dropped, and so need not list grants and released locks.
 	droppedResult leasepb.Result
@@ -116,6 +119,7 @@ func New() *State {
 			endedLeases:    newOrderedTree(lessEndedLease),
 			keyRecords:     newKeyTable(),
 			lanes:          newOrderedTree(lessLaneRecord),
+			history:        lockhistory.New(),
 		},
 		derived: newDerivedState(),
 	}
@@ -305,6 +309,8 @@ type Stats struct {
 	// Lanes have a record here. LaneBytes is the memory of these records, which Bytes does not include.
 	Lanes     int
 	LaneBytes int64
+	// HistoryBytes is the memory of the locks' histories, which Bytes does not include.
+	HistoryBytes int64
 	// OpenMoves are frozen or staged. The other totals include only their copied keys and lanes.
 	OpenMoves int
 	// FirstQueuedAtUnixMs is the time at which the oldest waiting request was queued, and 0 if
@@ -334,7 +340,7 @@ func (s *State) Stats() Stats {
 		KeyBytes:        s.keyBytesApart(),
 
 		Transactions: s.transactions.Len(), EndedLeases: s.endedLeases.Len(), Intents: s.derived.intents.Len(),
-		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneMemoryBytes,
+		Lanes: s.lanes.Len(), LaneBytes: s.derived.laneMemoryBytes, HistoryBytes: s.history.Bytes(),
 		OpenMoves: len(s.frozenRanges) + len(s.stagedRanges), FirstQueuedAtUnixMs: firstQueuedAt,
 		FirstJobQueuedAtUnixMs: firstJob.queuedAtMillis,
 	}

@@ -47,7 +47,7 @@ func requireSameItems[T comparable](c *stateChecker, name string, is, want *btre
 
 // checkRecords verifies the rules of the package comment. DecodeSnapshot calls it once.
 func (s *State) checkRecords() error {
-	if err := s.checkMoves(); err != nil {
+	if err := errors.Join(s.checkMoves(), s.checkHistories()); err != nil {
 		return err
 	}
 	c := stateChecker{state: s}

@@ -650,6 +650,8 @@ type Command struct {
 	HeldLeases [][]byte `protobuf:"bytes,90,rep,name=held_leases,json=heldLeases,proto3" json:"held_leases,omitempty"`
 	// For a keyed Acquire that returns after its wait ran out. The leader sets it. Since format 8.
 	Place *Place `protobuf:"bytes,110,opt,name=place,proto3" json:"place,omitempty"`
+	// For a Release, a ForceRelease or an EndLease. A group of an older format ignores it. Since format 9.
+	Ending *Ending `protobuf:"bytes,120,opt,name=ending,proto3" json:"ending,omitempty"`
 	// Types that are valid to be assigned to Op:
 	//
 	//	*Command_ClaimInitialRanges
@@ -812,6 +814,13 @@ func (x *Command) GetHeldLeases() [][]byte {
 func (x *Command) GetPlace() *Place {
 	if x != nil {
 		return x.Place
+	}
+	return nil
+}
+
+func (x *Command) GetEnding() *Ending {
+	if x != nil {
+		return x.Ending
 	}
 	return nil
 }
@@ -1397,6 +1406,76 @@ func (*Command_CopyRecords) isCommand_Op() {}
 
 func (*Command_ClearRank) isCommand_Op() {}
 
+// Ending says more about the holds that a command ends, for their events and the history. It is outside the operation,
+// so that it is no part of an idempotency key's hash: a retry without it is the same request.
+type Ending struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ExitStatus    *uint32                `protobuf:"varint,1,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"` // Release: of the holder's work, from 0 to 255
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`                                  // Release
+	ForcedBy      string                 `protobuf:"bytes,3,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`              // ForceRelease, forced EndLease: the name of the caller
+	IsTakenBack   bool                   `protobuf:"varint,4,opt,name=is_taken_back,json=isTakenBack,proto3" json:"is_taken_back,omitempty"`  // EndLease: the client was never told of the lease's grant
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ending) Reset() {
+	*x = Ending{}
+	mi := &file_lease_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ending) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ending) ProtoMessage() {}
+
+func (x *Ending) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ending.ProtoReflect.Descriptor instead.
+func (*Ending) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Ending) GetExitStatus() uint32 {
+	if x != nil && x.ExitStatus != nil {
+		return *x.ExitStatus
+	}
+	return 0
+}
+
+func (x *Ending) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Ending) GetForcedBy() string {
+	if x != nil {
+		return x.ForcedBy
+	}
+	return ""
+}
+
+func (x *Ending) GetIsTakenBack() bool {
+	if x != nil {
+		return x.IsTakenBack
+	}
+	return false
+}
+
 // IdempotencyKey is an Idempotency-Key: 16 bytes of a hash over caller, method, path and key, and 16
 // bytes of a hash over the body.
 type IdempotencyKey struct {
@@ -1413,7 +1492,7 @@ type IdempotencyKey struct {
 
 func (x *IdempotencyKey) Reset() {
 	*x = IdempotencyKey{}
-	mi := &file_lease_proto_msgTypes[3]
+	mi := &file_lease_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1504,7 @@ func (x *IdempotencyKey) String() string {
 func (*IdempotencyKey) ProtoMessage() {}
 
 func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[3]
+	mi := &file_lease_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1517,7 @@ func (x *IdempotencyKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyKey.ProtoReflect.Descriptor instead.
 func (*IdempotencyKey) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{3}
+	return file_lease_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *IdempotencyKey) GetHash() []byte {
@@ -1480,7 +1559,7 @@ type HeardRequest struct {
 
 func (x *HeardRequest) Reset() {
 	*x = HeardRequest{}
-	mi := &file_lease_proto_msgTypes[4]
+	mi := &file_lease_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1571,7 @@ func (x *HeardRequest) String() string {
 func (*HeardRequest) ProtoMessage() {}
 
 func (x *HeardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[4]
+	mi := &file_lease_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1584,7 @@ func (x *HeardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeardRequest.ProtoReflect.Descriptor instead.
 func (*HeardRequest) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{4}
+	return file_lease_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *HeardRequest) GetId() uint64 {
@@ -1533,7 +1612,7 @@ type HashRange struct {
 
 func (x *HashRange) Reset() {
 	*x = HashRange{}
-	mi := &file_lease_proto_msgTypes[5]
+	mi := &file_lease_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1624,7 @@ func (x *HashRange) String() string {
 func (*HashRange) ProtoMessage() {}
 
 func (x *HashRange) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[5]
+	mi := &file_lease_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1637,7 @@ func (x *HashRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRange.ProtoReflect.Descriptor instead.
 func (*HashRange) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{5}
+	return file_lease_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HashRange) GetFirst() uint64 {
@@ -1586,7 +1665,7 @@ type ClaimInitialRanges struct {
 
 func (x *ClaimInitialRanges) Reset() {
 	*x = ClaimInitialRanges{}
-	mi := &file_lease_proto_msgTypes[6]
+	mi := &file_lease_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1677,7 @@ func (x *ClaimInitialRanges) String() string {
 func (*ClaimInitialRanges) ProtoMessage() {}
 
 func (x *ClaimInitialRanges) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[6]
+	mi := &file_lease_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1690,7 @@ func (x *ClaimInitialRanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimInitialRanges.ProtoReflect.Descriptor instead.
 func (*ClaimInitialRanges) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{6}
+	return file_lease_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ClaimInitialRanges) GetRanges() []*HashRange {
@@ -1640,7 +1719,7 @@ type EndLostLeases struct {
 
 func (x *EndLostLeases) Reset() {
 	*x = EndLostLeases{}
-	mi := &file_lease_proto_msgTypes[7]
+	mi := &file_lease_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1731,7 @@ func (x *EndLostLeases) String() string {
 func (*EndLostLeases) ProtoMessage() {}
 
 func (x *EndLostLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[7]
+	mi := &file_lease_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +1744,7 @@ func (x *EndLostLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLostLeases.ProtoReflect.Descriptor instead.
 func (*EndLostLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{7}
+	return file_lease_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EndLostLeases) GetRanges() []*HashRange {
@@ -1697,7 +1776,7 @@ type NewLease struct {
 
 func (x *NewLease) Reset() {
 	*x = NewLease{}
-	mi := &file_lease_proto_msgTypes[8]
+	mi := &file_lease_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +1788,7 @@ func (x *NewLease) String() string {
 func (*NewLease) ProtoMessage() {}
 
 func (x *NewLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[8]
+	mi := &file_lease_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +1801,7 @@ func (x *NewLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewLease.ProtoReflect.Descriptor instead.
 func (*NewLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{8}
+	return file_lease_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NewLease) GetOwner() string {
@@ -1778,7 +1857,7 @@ type CreateLease struct {
 
 func (x *CreateLease) Reset() {
 	*x = CreateLease{}
-	mi := &file_lease_proto_msgTypes[9]
+	mi := &file_lease_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +1869,7 @@ func (x *CreateLease) String() string {
 func (*CreateLease) ProtoMessage() {}
 
 func (x *CreateLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[9]
+	mi := &file_lease_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +1882,7 @@ func (x *CreateLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLease.ProtoReflect.Descriptor instead.
 func (*CreateLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{9}
+	return file_lease_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CreateLease) GetLease() []byte {
@@ -1846,7 +1925,7 @@ type LockRequest struct {
 
 func (x *LockRequest) Reset() {
 	*x = LockRequest{}
-	mi := &file_lease_proto_msgTypes[10]
+	mi := &file_lease_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1858,7 +1937,7 @@ func (x *LockRequest) String() string {
 func (*LockRequest) ProtoMessage() {}
 
 func (x *LockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[10]
+	mi := &file_lease_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1871,7 +1950,7 @@ func (x *LockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRequest.ProtoReflect.Descriptor instead.
 func (*LockRequest) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{10}
+	return file_lease_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LockRequest) GetNamespace() string {
@@ -1952,7 +2031,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_lease_proto_msgTypes[11]
+	mi := &file_lease_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1964,7 +2043,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[11]
+	mi := &file_lease_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1977,7 +2056,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{11}
+	return file_lease_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Attempt) GetBoot() uint64 {
@@ -2050,7 +2129,7 @@ type Acquire struct {
 
 func (x *Acquire) Reset() {
 	*x = Acquire{}
-	mi := &file_lease_proto_msgTypes[12]
+	mi := &file_lease_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2062,7 +2141,7 @@ func (x *Acquire) String() string {
 func (*Acquire) ProtoMessage() {}
 
 func (x *Acquire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[12]
+	mi := &file_lease_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2075,7 +2154,7 @@ func (x *Acquire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acquire.ProtoReflect.Descriptor instead.
 func (*Acquire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{12}
+	return file_lease_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Acquire) GetLease() []byte {
@@ -2216,7 +2295,7 @@ type EarlyRound struct {
 
 func (x *EarlyRound) Reset() {
 	*x = EarlyRound{}
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2307,7 @@ func (x *EarlyRound) String() string {
 func (*EarlyRound) ProtoMessage() {}
 
 func (x *EarlyRound) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[13]
+	mi := &file_lease_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2320,7 @@ func (x *EarlyRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyRound.ProtoReflect.Descriptor instead.
 func (*EarlyRound) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{13}
+	return file_lease_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EarlyRound) GetNumber() uint64 {
@@ -2277,7 +2356,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2289,7 +2368,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[14]
+	mi := &file_lease_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2302,7 +2381,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{14}
+	return file_lease_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Place) GetArrivalNumber() uint64 {
@@ -2338,7 +2417,7 @@ type Successor struct {
 
 func (x *Successor) Reset() {
 	*x = Successor{}
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2350,7 +2429,7 @@ func (x *Successor) String() string {
 func (*Successor) ProtoMessage() {}
 
 func (x *Successor) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[15]
+	mi := &file_lease_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2363,7 +2442,7 @@ func (x *Successor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Successor.ProtoReflect.Descriptor instead.
 func (*Successor) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{15}
+	return file_lease_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Successor) GetLease() []byte {
@@ -2399,7 +2478,7 @@ type ClearRank struct {
 
 func (x *ClearRank) Reset() {
 	*x = ClearRank{}
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2490,7 @@ func (x *ClearRank) String() string {
 func (*ClearRank) ProtoMessage() {}
 
 func (x *ClearRank) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[16]
+	mi := &file_lease_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2503,7 @@ func (x *ClearRank) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRank.ProtoReflect.Descriptor instead.
 func (*ClearRank) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{16}
+	return file_lease_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ClearRank) GetLock() *LockRef {
@@ -2458,7 +2537,7 @@ type Withdrawal struct {
 
 func (x *Withdrawal) Reset() {
 	*x = Withdrawal{}
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2549,7 @@ func (x *Withdrawal) String() string {
 func (*Withdrawal) ProtoMessage() {}
 
 func (x *Withdrawal) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[17]
+	mi := &file_lease_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2562,7 @@ func (x *Withdrawal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Withdrawal.ProtoReflect.Descriptor instead.
 func (*Withdrawal) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{17}
+	return file_lease_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Withdrawal) GetWaitMs() int64 {
@@ -2508,7 +2587,7 @@ type Register struct {
 
 func (x *Register) Reset() {
 	*x = Register{}
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2599,7 @@ func (x *Register) String() string {
 func (*Register) ProtoMessage() {}
 
 func (x *Register) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[18]
+	mi := &file_lease_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2612,7 @@ func (x *Register) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Register.ProtoReflect.Descriptor instead.
 func (*Register) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{18}
+	return file_lease_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Register) GetLease() []byte {
@@ -2579,7 +2658,7 @@ type Registration struct {
 
 func (x *Registration) Reset() {
 	*x = Registration{}
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2670,7 @@ func (x *Registration) String() string {
 func (*Registration) ProtoMessage() {}
 
 func (x *Registration) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[19]
+	mi := &file_lease_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2683,7 @@ func (x *Registration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registration.ProtoReflect.Descriptor instead.
 func (*Registration) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{19}
+	return file_lease_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Registration) GetTicket() uint64 {
@@ -2654,7 +2733,7 @@ type ForgetLostLocks struct {
 
 func (x *ForgetLostLocks) Reset() {
 	*x = ForgetLostLocks{}
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2745,7 @@ func (x *ForgetLostLocks) String() string {
 func (*ForgetLostLocks) ProtoMessage() {}
 
 func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[20]
+	mi := &file_lease_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2679,7 +2758,7 @@ func (x *ForgetLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLostLocks.ProtoReflect.Descriptor instead.
 func (*ForgetLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{20}
+	return file_lease_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ForgetLostLocks) GetLease() []byte {
@@ -2708,7 +2787,7 @@ type KeepGrants struct {
 
 func (x *KeepGrants) Reset() {
 	*x = KeepGrants{}
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2799,7 @@ func (x *KeepGrants) String() string {
 func (*KeepGrants) ProtoMessage() {}
 
 func (x *KeepGrants) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[21]
+	mi := &file_lease_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2812,7 @@ func (x *KeepGrants) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepGrants.ProtoReflect.Descriptor instead.
 func (*KeepGrants) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{21}
+	return file_lease_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeepGrants) GetLease() []byte {
@@ -2765,7 +2844,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2777,7 +2856,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[22]
+	mi := &file_lease_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2790,7 +2869,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{22}
+	return file_lease_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Batch) GetLane() []byte {
@@ -2854,7 +2933,7 @@ type BatchOperation struct {
 
 func (x *BatchOperation) Reset() {
 	*x = BatchOperation{}
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2866,7 +2945,7 @@ func (x *BatchOperation) String() string {
 func (*BatchOperation) ProtoMessage() {}
 
 func (x *BatchOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[23]
+	mi := &file_lease_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2879,7 +2958,7 @@ func (x *BatchOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOperation.ProtoReflect.Descriptor instead.
 func (*BatchOperation) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{23}
+	return file_lease_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BatchOperation) GetPosition() uint32 {
@@ -2983,7 +3062,7 @@ type ForgetLanes struct {
 
 func (x *ForgetLanes) Reset() {
 	*x = ForgetLanes{}
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3074,7 @@ func (x *ForgetLanes) String() string {
 func (*ForgetLanes) ProtoMessage() {}
 
 func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[24]
+	mi := &file_lease_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3087,7 @@ func (x *ForgetLanes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetLanes.ProtoReflect.Descriptor instead.
 func (*ForgetLanes) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{24}
+	return file_lease_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ForgetLanes) GetLanes() []*LaneRef {
@@ -3028,7 +3107,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3040,7 +3119,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[25]
+	mi := &file_lease_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3053,7 +3132,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{25}
+	return file_lease_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LaneRef) GetLane() []byte {
@@ -3089,7 +3168,7 @@ type BatchOutcome struct {
 
 func (x *BatchOutcome) Reset() {
 	*x = BatchOutcome{}
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3180,7 @@ func (x *BatchOutcome) String() string {
 func (*BatchOutcome) ProtoMessage() {}
 
 func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[26]
+	mi := &file_lease_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3193,7 @@ func (x *BatchOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchOutcome.ProtoReflect.Descriptor instead.
 func (*BatchOutcome) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{26}
+	return file_lease_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BatchOutcome) GetCode() Code {
@@ -3191,7 +3270,7 @@ type ReleaseRef struct {
 
 func (x *ReleaseRef) Reset() {
 	*x = ReleaseRef{}
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3203,7 +3282,7 @@ func (x *ReleaseRef) String() string {
 func (*ReleaseRef) ProtoMessage() {}
 
 func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[27]
+	mi := &file_lease_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3216,7 +3295,7 @@ func (x *ReleaseRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRef.ProtoReflect.Descriptor instead.
 func (*ReleaseRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{27}
+	return file_lease_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReleaseRef) GetNamespace() string {
@@ -3274,7 +3353,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3365,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[28]
+	mi := &file_lease_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3378,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{28}
+	return file_lease_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Release) GetLease() []byte {
@@ -3398,7 +3477,7 @@ type TransactionID struct {
 
 func (x *TransactionID) Reset() {
 	*x = TransactionID{}
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3410,7 +3489,7 @@ func (x *TransactionID) String() string {
 func (*TransactionID) ProtoMessage() {}
 
 func (x *TransactionID) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[29]
+	mi := &file_lease_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3423,7 +3502,7 @@ func (x *TransactionID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionID.ProtoReflect.Descriptor instead.
 func (*TransactionID) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{29}
+	return file_lease_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TransactionID) GetHomeHash() uint64 {
@@ -3458,7 +3537,7 @@ type Prepare struct {
 
 func (x *Prepare) Reset() {
 	*x = Prepare{}
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3470,7 +3549,7 @@ func (x *Prepare) String() string {
 func (*Prepare) ProtoMessage() {}
 
 func (x *Prepare) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[30]
+	mi := &file_lease_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3483,7 +3562,7 @@ func (x *Prepare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Prepare.ProtoReflect.Descriptor instead.
 func (*Prepare) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{30}
+	return file_lease_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Prepare) GetTransaction() *TransactionID {
@@ -3530,7 +3609,7 @@ type PreparedLock struct {
 
 func (x *PreparedLock) Reset() {
 	*x = PreparedLock{}
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3621,7 @@ func (x *PreparedLock) String() string {
 func (*PreparedLock) ProtoMessage() {}
 
 func (x *PreparedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[31]
+	mi := &file_lease_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3634,7 @@ func (x *PreparedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedLock.ProtoReflect.Descriptor instead.
 func (*PreparedLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{31}
+	return file_lease_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PreparedLock) GetNamespace() string {
@@ -3619,7 +3698,7 @@ type Decide struct {
 
 func (x *Decide) Reset() {
 	*x = Decide{}
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +3710,7 @@ func (x *Decide) String() string {
 func (*Decide) ProtoMessage() {}
 
 func (x *Decide) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[32]
+	mi := &file_lease_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +3723,7 @@ func (x *Decide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decide.ProtoReflect.Descriptor instead.
 func (*Decide) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{32}
+	return file_lease_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Decide) GetTransaction() *TransactionID {
@@ -3716,7 +3795,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +3807,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[33]
+	mi := &file_lease_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +3820,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{33}
+	return file_lease_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Round) GetKind() RoundKind {
@@ -3784,7 +3863,7 @@ type RoundCheckpoint struct {
 
 func (x *RoundCheckpoint) Reset() {
 	*x = RoundCheckpoint{}
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3875,7 @@ func (x *RoundCheckpoint) String() string {
 func (*RoundCheckpoint) ProtoMessage() {}
 
 func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[34]
+	mi := &file_lease_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +3888,7 @@ func (x *RoundCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundCheckpoint.ProtoReflect.Descriptor instead.
 func (*RoundCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{34}
+	return file_lease_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RoundCheckpoint) GetTransaction() *TransactionID {
@@ -3852,7 +3931,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3864,7 +3943,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[35]
+	mi := &file_lease_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3877,7 +3956,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{35}
+	return file_lease_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Finish) GetTransaction() *TransactionID {
@@ -3939,7 +4018,7 @@ type Finished struct {
 
 func (x *Finished) Reset() {
 	*x = Finished{}
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3951,7 +4030,7 @@ func (x *Finished) String() string {
 func (*Finished) ProtoMessage() {}
 
 func (x *Finished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[36]
+	mi := &file_lease_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3964,7 +4043,7 @@ func (x *Finished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finished.ProtoReflect.Descriptor instead.
 func (*Finished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{36}
+	return file_lease_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Finished) GetAcks() []*FinishedAck {
@@ -3985,7 +4064,7 @@ type FinishedAck struct {
 
 func (x *FinishedAck) Reset() {
 	*x = FinishedAck{}
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4076,7 @@ func (x *FinishedAck) String() string {
 func (*FinishedAck) ProtoMessage() {}
 
 func (x *FinishedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[37]
+	mi := &file_lease_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4089,7 @@ func (x *FinishedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedAck.ProtoReflect.Descriptor instead.
 func (*FinishedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{37}
+	return file_lease_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FinishedAck) GetLease() []byte {
@@ -4043,13 +4122,14 @@ type DropRemoteLease struct {
 	LockDelayMs   int64                  `protobuf:"varint,4,opt,name=lock_delay_ms,json=lockDelayMs,proto3" json:"lock_delay_ms,omitempty"`
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Forced        bool                   `protobuf:"varint,6,opt,name=forced,proto3" json:"forced,omitempty"` // since format 3
+	Ending        *Ending                `protobuf:"bytes,7,opt,name=ending,proto3" json:"ending,omitempty"`  // of the command that ended the lease; since format 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DropRemoteLease) Reset() {
 	*x = DropRemoteLease{}
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4141,7 @@ func (x *DropRemoteLease) String() string {
 func (*DropRemoteLease) ProtoMessage() {}
 
 func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[38]
+	mi := &file_lease_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4154,7 @@ func (x *DropRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropRemoteLease.ProtoReflect.Descriptor instead.
 func (*DropRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{38}
+	return file_lease_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DropRemoteLease) GetLease() []byte {
@@ -4119,6 +4199,13 @@ func (x *DropRemoteLease) GetForced() bool {
 	return false
 }
 
+func (x *DropRemoteLease) GetEnding() *Ending {
+	if x != nil {
+		return x.Ending
+	}
+	return nil
+}
+
 // RemoteLeasesDropped reports to the home group that Drops were applied, and the locks that they
 // released.
 type RemoteLeasesDropped struct {
@@ -4130,7 +4217,7 @@ type RemoteLeasesDropped struct {
 
 func (x *RemoteLeasesDropped) Reset() {
 	*x = RemoteLeasesDropped{}
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4142,7 +4229,7 @@ func (x *RemoteLeasesDropped) String() string {
 func (*RemoteLeasesDropped) ProtoMessage() {}
 
 func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[39]
+	mi := &file_lease_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4155,7 +4242,7 @@ func (x *RemoteLeasesDropped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesDropped.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesDropped) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{39}
+	return file_lease_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RemoteLeasesDropped) GetAcks() []*RemoteLeaseDroppedAck {
@@ -4177,7 +4264,7 @@ type RemoteLeaseDroppedAck struct {
 
 func (x *RemoteLeaseDroppedAck) Reset() {
 	*x = RemoteLeaseDroppedAck{}
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4189,7 +4276,7 @@ func (x *RemoteLeaseDroppedAck) String() string {
 func (*RemoteLeaseDroppedAck) ProtoMessage() {}
 
 func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[40]
+	mi := &file_lease_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4202,7 +4289,7 @@ func (x *RemoteLeaseDroppedAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeaseDroppedAck.ProtoReflect.Descriptor instead.
 func (*RemoteLeaseDroppedAck) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{40}
+	return file_lease_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RemoteLeaseDroppedAck) GetLease() []byte {
@@ -4244,7 +4331,7 @@ type RemoteLeasesEmpty struct {
 
 func (x *RemoteLeasesEmpty) Reset() {
 	*x = RemoteLeasesEmpty{}
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4343,7 @@ func (x *RemoteLeasesEmpty) String() string {
 func (*RemoteLeasesEmpty) ProtoMessage() {}
 
 func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[41]
+	mi := &file_lease_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4356,7 @@ func (x *RemoteLeasesEmpty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteLeasesEmpty.ProtoReflect.Descriptor instead.
 func (*RemoteLeasesEmpty) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{41}
+	return file_lease_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RemoteLeasesEmpty) GetLeases() []*EmptyRemoteLease {
@@ -4290,7 +4377,7 @@ type EmptyRemoteLease struct {
 
 func (x *EmptyRemoteLease) Reset() {
 	*x = EmptyRemoteLease{}
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4302,7 +4389,7 @@ func (x *EmptyRemoteLease) String() string {
 func (*EmptyRemoteLease) ProtoMessage() {}
 
 func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[42]
+	mi := &file_lease_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4315,7 +4402,7 @@ func (x *EmptyRemoteLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyRemoteLease.ProtoReflect.Descriptor instead.
 func (*EmptyRemoteLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{42}
+	return file_lease_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EmptyRemoteLease) GetLease() []byte {
@@ -4350,7 +4437,7 @@ type RemoveIdleLeases struct {
 
 func (x *RemoveIdleLeases) Reset() {
 	*x = RemoveIdleLeases{}
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4449,7 @@ func (x *RemoveIdleLeases) String() string {
 func (*RemoveIdleLeases) ProtoMessage() {}
 
 func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[43]
+	mi := &file_lease_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4462,7 @@ func (x *RemoveIdleLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveIdleLeases.ProtoReflect.Descriptor instead.
 func (*RemoveIdleLeases) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{43}
+	return file_lease_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RemoveIdleLeases) GetLeases() []*EmptyRemoteLease {
@@ -4397,7 +4484,7 @@ type TrimRegistrations struct {
 
 func (x *TrimRegistrations) Reset() {
 	*x = TrimRegistrations{}
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4496,7 @@ func (x *TrimRegistrations) String() string {
 func (*TrimRegistrations) ProtoMessage() {}
 
 func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[44]
+	mi := &file_lease_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4509,7 @@ func (x *TrimRegistrations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimRegistrations.ProtoReflect.Descriptor instead.
 func (*TrimRegistrations) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{44}
+	return file_lease_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TrimRegistrations) GetLeases() []*EmptyRemoteLease {
@@ -4464,7 +4551,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4563,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[45]
+	mi := &file_lease_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4489,7 +4576,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{45}
+	return file_lease_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Cancel) GetLease() []byte {
@@ -4563,7 +4650,7 @@ type EndLease struct {
 
 func (x *EndLease) Reset() {
 	*x = EndLease{}
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4575,7 +4662,7 @@ func (x *EndLease) String() string {
 func (*EndLease) ProtoMessage() {}
 
 func (x *EndLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[46]
+	mi := &file_lease_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4588,7 +4675,7 @@ func (x *EndLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLease.ProtoReflect.Descriptor instead.
 func (*EndLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{46}
+	return file_lease_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *EndLease) GetLease() []byte {
@@ -4632,7 +4719,7 @@ type ChangeLease struct {
 
 func (x *ChangeLease) Reset() {
 	*x = ChangeLease{}
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4644,7 +4731,7 @@ func (x *ChangeLease) String() string {
 func (*ChangeLease) ProtoMessage() {}
 
 func (x *ChangeLease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[47]
+	mi := &file_lease_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4657,7 +4744,7 @@ func (x *ChangeLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeLease.ProtoReflect.Descriptor instead.
 func (*ChangeLease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{47}
+	return file_lease_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ChangeLease) GetLease() []byte {
@@ -4693,7 +4780,7 @@ type NoteLostLocks struct {
 
 func (x *NoteLostLocks) Reset() {
 	*x = NoteLostLocks{}
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4792,7 @@ func (x *NoteLostLocks) String() string {
 func (*NoteLostLocks) ProtoMessage() {}
 
 func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[48]
+	mi := &file_lease_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4805,7 @@ func (x *NoteLostLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteLostLocks.ProtoReflect.Descriptor instead.
 func (*NoteLostLocks) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{48}
+	return file_lease_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NoteLostLocks) GetLocks() []*LostLock {
@@ -4747,7 +4834,7 @@ type LostLock struct {
 
 func (x *LostLock) Reset() {
 	*x = LostLock{}
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +4846,7 @@ func (x *LostLock) String() string {
 func (*LostLock) ProtoMessage() {}
 
 func (x *LostLock) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[49]
+	mi := &file_lease_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4772,7 +4859,7 @@ func (x *LostLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostLock.ProtoReflect.Descriptor instead.
 func (*LostLock) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{49}
+	return file_lease_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LostLock) GetLease() []byte {
@@ -4821,7 +4908,7 @@ type ForceRelease struct {
 
 func (x *ForceRelease) Reset() {
 	*x = ForceRelease{}
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4833,7 +4920,7 @@ func (x *ForceRelease) String() string {
 func (*ForceRelease) ProtoMessage() {}
 
 func (x *ForceRelease) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[50]
+	mi := &file_lease_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4846,7 +4933,7 @@ func (x *ForceRelease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForceRelease.ProtoReflect.Descriptor instead.
 func (*ForceRelease) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{50}
+	return file_lease_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForceRelease) GetLock() *LockRef {
@@ -4901,7 +4988,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4913,7 +5000,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[51]
+	mi := &file_lease_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5013,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{51}
+	return file_lease_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Expire) GetLeases() [][]byte {
@@ -4946,7 +5033,7 @@ type EndLockDelay struct {
 
 func (x *EndLockDelay) Reset() {
 	*x = EndLockDelay{}
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5045,7 @@ func (x *EndLockDelay) String() string {
 func (*EndLockDelay) ProtoMessage() {}
 
 func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[52]
+	mi := &file_lease_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5058,7 @@ func (x *EndLockDelay) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndLockDelay.ProtoReflect.Descriptor instead.
 func (*EndLockDelay) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{52}
+	return file_lease_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *EndLockDelay) GetLocks() []*LockDelayRef {
@@ -4991,7 +5078,7 @@ type LockDelayRef struct {
 
 func (x *LockDelayRef) Reset() {
 	*x = LockDelayRef{}
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5003,7 +5090,7 @@ func (x *LockDelayRef) String() string {
 func (*LockDelayRef) ProtoMessage() {}
 
 func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[53]
+	mi := &file_lease_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5016,7 +5103,7 @@ func (x *LockDelayRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayRef.ProtoReflect.Descriptor instead.
 func (*LockDelayRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{53}
+	return file_lease_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LockDelayRef) GetLock() *LockRef {
@@ -5048,7 +5135,7 @@ type CheckpointTimers struct {
 
 func (x *CheckpointTimers) Reset() {
 	*x = CheckpointTimers{}
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5060,7 +5147,7 @@ func (x *CheckpointTimers) String() string {
 func (*CheckpointTimers) ProtoMessage() {}
 
 func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[54]
+	mi := &file_lease_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5073,7 +5160,7 @@ func (x *CheckpointTimers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointTimers.ProtoReflect.Descriptor instead.
 func (*CheckpointTimers) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{54}
+	return file_lease_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CheckpointTimers) GetLeases() []*LeaseCheckpoint {
@@ -5122,7 +5209,7 @@ type KeyCheckpoint struct {
 
 func (x *KeyCheckpoint) Reset() {
 	*x = KeyCheckpoint{}
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5221,7 @@ func (x *KeyCheckpoint) String() string {
 func (*KeyCheckpoint) ProtoMessage() {}
 
 func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[55]
+	mi := &file_lease_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5234,7 @@ func (x *KeyCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyCheckpoint.ProtoReflect.Descriptor instead.
 func (*KeyCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{55}
+	return file_lease_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *KeyCheckpoint) GetKey() *RememberedKeyRef {
@@ -5175,7 +5262,7 @@ type PromiseCheckpoint struct {
 
 func (x *PromiseCheckpoint) Reset() {
 	*x = PromiseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5274,7 @@ func (x *PromiseCheckpoint) String() string {
 func (*PromiseCheckpoint) ProtoMessage() {}
 
 func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[56]
+	mi := &file_lease_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5287,7 @@ func (x *PromiseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseCheckpoint.ProtoReflect.Descriptor instead.
 func (*PromiseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{56}
+	return file_lease_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PromiseCheckpoint) GetLease() []byte {
@@ -5227,7 +5314,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5239,7 +5326,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[57]
+	mi := &file_lease_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5252,7 +5339,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{57}
+	return file_lease_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LeaseCheckpoint) GetLease() []byte {
@@ -5279,7 +5366,7 @@ type LockDelayCheckpoint struct {
 
 func (x *LockDelayCheckpoint) Reset() {
 	*x = LockDelayCheckpoint{}
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5291,7 +5378,7 @@ func (x *LockDelayCheckpoint) String() string {
 func (*LockDelayCheckpoint) ProtoMessage() {}
 
 func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[58]
+	mi := &file_lease_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5304,7 +5391,7 @@ func (x *LockDelayCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockDelayCheckpoint.ProtoReflect.Descriptor instead.
 func (*LockDelayCheckpoint) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{58}
+	return file_lease_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LockDelayCheckpoint) GetLockDelay() *LockDelayRef {
@@ -5331,7 +5418,7 @@ type ForgetKeys struct {
 
 func (x *ForgetKeys) Reset() {
 	*x = ForgetKeys{}
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5343,7 +5430,7 @@ func (x *ForgetKeys) String() string {
 func (*ForgetKeys) ProtoMessage() {}
 
 func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[59]
+	mi := &file_lease_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5356,7 +5443,7 @@ func (x *ForgetKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetKeys.ProtoReflect.Descriptor instead.
 func (*ForgetKeys) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{59}
+	return file_lease_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ForgetKeys) GetKeys() []*RememberedKeyRef {
@@ -5377,7 +5464,7 @@ type RememberedKeyRef struct {
 
 func (x *RememberedKeyRef) Reset() {
 	*x = RememberedKeyRef{}
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5389,7 +5476,7 @@ func (x *RememberedKeyRef) String() string {
 func (*RememberedKeyRef) ProtoMessage() {}
 
 func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[60]
+	mi := &file_lease_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5402,7 +5489,7 @@ func (x *RememberedKeyRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RememberedKeyRef.ProtoReflect.Descriptor instead.
 func (*RememberedKeyRef) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{60}
+	return file_lease_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RememberedKeyRef) GetHash() []byte {
@@ -5436,7 +5523,7 @@ type ContinueUnfinished struct {
 
 func (x *ContinueUnfinished) Reset() {
 	*x = ContinueUnfinished{}
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5448,7 +5535,7 @@ func (x *ContinueUnfinished) String() string {
 func (*ContinueUnfinished) ProtoMessage() {}
 
 func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[61]
+	mi := &file_lease_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5461,7 +5548,7 @@ func (x *ContinueUnfinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinueUnfinished.ProtoReflect.Descriptor instead.
 func (*ContinueUnfinished) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{61}
+	return file_lease_proto_rawDescGZIP(), []int{62}
 }
 
 // Move identifies a move of hash ranges from one group to another. Its number is greater
@@ -5477,7 +5564,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +5576,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[62]
+	mi := &file_lease_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +5589,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{62}
+	return file_lease_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Move) GetNumber() uint64 {
@@ -5531,7 +5618,7 @@ type Freeze struct {
 
 func (x *Freeze) Reset() {
 	*x = Freeze{}
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5543,7 +5630,7 @@ func (x *Freeze) String() string {
 func (*Freeze) ProtoMessage() {}
 
 func (x *Freeze) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[63]
+	mi := &file_lease_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5556,7 +5643,7 @@ func (x *Freeze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freeze.ProtoReflect.Descriptor instead.
 func (*Freeze) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{63}
+	return file_lease_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Freeze) GetMove() *Move {
@@ -5585,7 +5672,7 @@ type AgeRecords struct {
 
 func (x *AgeRecords) Reset() {
 	*x = AgeRecords{}
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5597,7 +5684,7 @@ func (x *AgeRecords) String() string {
 func (*AgeRecords) ProtoMessage() {}
 
 func (x *AgeRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[64]
+	mi := &file_lease_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5610,7 +5697,7 @@ func (x *AgeRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeRecords.ProtoReflect.Descriptor instead.
 func (*AgeRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{64}
+	return file_lease_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AgeRecords) GetClockNs() int64 {
@@ -5645,7 +5732,7 @@ type CopyRecords struct {
 
 func (x *CopyRecords) Reset() {
 	*x = CopyRecords{}
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5657,7 +5744,7 @@ func (x *CopyRecords) String() string {
 func (*CopyRecords) ProtoMessage() {}
 
 func (x *CopyRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[65]
+	mi := &file_lease_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5670,7 +5757,7 @@ func (x *CopyRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRecords.ProtoReflect.Descriptor instead.
 func (*CopyRecords) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{65}
+	return file_lease_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CopyRecords) GetMove() *Move {
@@ -5746,7 +5833,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5758,7 +5845,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[66]
+	mi := &file_lease_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5771,7 +5858,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{66}
+	return file_lease_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Import) GetMove() *Move {
@@ -5821,7 +5908,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5833,7 +5920,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[67]
+	mi := &file_lease_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5846,7 +5933,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{67}
+	return file_lease_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Activate) GetMove() *Move {
@@ -5880,7 +5967,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +5979,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[68]
+	mi := &file_lease_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +5992,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{68}
+	return file_lease_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Purge) GetMove() *Move {
@@ -5925,7 +6012,7 @@ type Thaw struct {
 
 func (x *Thaw) Reset() {
 	*x = Thaw{}
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5937,7 +6024,7 @@ func (x *Thaw) String() string {
 func (*Thaw) ProtoMessage() {}
 
 func (x *Thaw) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[69]
+	mi := &file_lease_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5950,7 +6037,7 @@ func (x *Thaw) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Thaw.ProtoReflect.Descriptor instead.
 func (*Thaw) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{69}
+	return file_lease_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Thaw) GetMove() *Move {
@@ -5970,7 +6057,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5982,7 +6069,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[70]
+	mi := &file_lease_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5995,7 +6082,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{70}
+	return file_lease_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Discard) GetMove() *Move {
@@ -6076,7 +6163,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6088,7 +6175,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[71]
+	mi := &file_lease_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6101,7 +6188,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{71}
+	return file_lease_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Result) GetCode() Code {
@@ -6431,7 +6518,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6530,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[72]
+	mi := &file_lease_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6543,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{72}
+	return file_lease_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Grant) GetNamespace() string {
@@ -6550,7 +6637,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6649,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[73]
+	mi := &file_lease_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6662,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{73}
+	return file_lease_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Holder) GetLease() []byte {
@@ -6691,7 +6778,7 @@ type Waiter struct {
 
 func (x *Waiter) Reset() {
 	*x = Waiter{}
-	mi := &file_lease_proto_msgTypes[74]
+	mi := &file_lease_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6703,7 +6790,7 @@ func (x *Waiter) String() string {
 func (*Waiter) ProtoMessage() {}
 
 func (x *Waiter) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[74]
+	mi := &file_lease_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6716,7 +6803,7 @@ func (x *Waiter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waiter.ProtoReflect.Descriptor instead.
 func (*Waiter) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{74}
+	return file_lease_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Waiter) GetLease() []byte {
@@ -6842,7 +6929,7 @@ type LockView struct {
 
 func (x *LockView) Reset() {
 	*x = LockView{}
-	mi := &file_lease_proto_msgTypes[75]
+	mi := &file_lease_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6854,7 +6941,7 @@ func (x *LockView) String() string {
 func (*LockView) ProtoMessage() {}
 
 func (x *LockView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[75]
+	mi := &file_lease_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6867,7 +6954,7 @@ func (x *LockView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockView.ProtoReflect.Descriptor instead.
 func (*LockView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{75}
+	return file_lease_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *LockView) GetNamespace() string {
@@ -7054,7 +7141,7 @@ type LeaseView struct {
 
 func (x *LeaseView) Reset() {
 	*x = LeaseView{}
-	mi := &file_lease_proto_msgTypes[76]
+	mi := &file_lease_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7066,7 +7153,7 @@ func (x *LeaseView) String() string {
 func (*LeaseView) ProtoMessage() {}
 
 func (x *LeaseView) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[76]
+	mi := &file_lease_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7079,7 +7166,7 @@ func (x *LeaseView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseView.ProtoReflect.Descriptor instead.
 func (*LeaseView) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{76}
+	return file_lease_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *LeaseView) GetLease() []byte {
@@ -7201,15 +7288,16 @@ type Event struct {
 	Token         uint64                 `protobuf:"varint,8,opt,name=token,proto3" json:"token,omitempty"`
 	Reason        string                 `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
 	AtUnixMs      int64                  `protobuf:"varint,10,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
-	Slots         []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"` // ascending; only if the holder has asked for slots
-	Resources     []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"` // the names of the slots, if the lock has a pool
+	Slots         []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"`                             // ascending; only if the holder has asked for slots
+	Resources     []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                             // the names of the slots, if the lock has a pool
+	ExitStatus    *uint32                `protobuf:"varint,120,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"` // that the holder has reported with its release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_lease_proto_msgTypes[77]
+	mi := &file_lease_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7309,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_lease_proto_msgTypes[77]
+	mi := &file_lease_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7234,7 +7322,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_lease_proto_rawDescGZIP(), []int{77}
+	return file_lease_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -7321,6 +7409,166 @@ func (x *Event) GetResources() []string {
 	return nil
 }
 
+func (x *Event) GetExitStatus() uint32 {
+	if x != nil && x.ExitStatus != nil {
+		return *x.ExitStatus
+	}
+	return 0
+}
+
+// LockHistory has the last holds of a lock.
+type LockHistory struct {
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Holds             []*PastHold            `protobuf:"bytes,1,rep,name=holds,proto3" json:"holds,omitempty"`                                                       // the newest first
+	LastSuccessUnixMs int64                  `protobuf:"varint,2,opt,name=last_success_unix_ms,json=lastSuccessUnixMs,proto3" json:"last_success_unix_ms,omitempty"` // 0: none
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *LockHistory) Reset() {
+	*x = LockHistory{}
+	mi := &file_lease_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockHistory) ProtoMessage() {}
+
+func (x *LockHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockHistory.ProtoReflect.Descriptor instead.
+func (*LockHistory) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *LockHistory) GetHolds() []*PastHold {
+	if x != nil {
+		return x.Holds
+	}
+	return nil
+}
+
+func (x *LockHistory) GetLastSuccessUnixMs() int64 {
+	if x != nil {
+		return x.LastSuccessUnixMs
+	}
+	return 0
+}
+
+type PastHold struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Token            uint64                 `protobuf:"varint,1,opt,name=token,proto3" json:"token,omitempty"`
+	Owner            string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	AcquiredAtUnixMs int64                  `protobuf:"varint,3,opt,name=acquired_at_unix_ms,json=acquiredAtUnixMs,proto3" json:"acquired_at_unix_ms,omitempty"`
+	EndedAtUnixMs    int64                  `protobuf:"varint,4,opt,name=ended_at_unix_ms,json=endedAtUnixMs,proto3" json:"ended_at_unix_ms,omitempty"`
+	End              EventType              `protobuf:"varint,5,opt,name=end,proto3,enum=lockd.lease.v1.EventType" json:"end,omitempty"` // released, expired or forced
+	ExitStatus       *uint32                `protobuf:"varint,6,opt,name=exit_status,json=exitStatus,proto3,oneof" json:"exit_status,omitempty"`
+	Reason           string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	ForcedBy         string                 `protobuf:"bytes,8,opt,name=forced_by,json=forcedBy,proto3" json:"forced_by,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *PastHold) Reset() {
+	*x = PastHold{}
+	mi := &file_lease_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastHold) ProtoMessage() {}
+
+func (x *PastHold) ProtoReflect() protoreflect.Message {
+	mi := &file_lease_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastHold.ProtoReflect.Descriptor instead.
+func (*PastHold) Descriptor() ([]byte, []int) {
+	return file_lease_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *PastHold) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *PastHold) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *PastHold) GetAcquiredAtUnixMs() int64 {
+	if x != nil {
+		return x.AcquiredAtUnixMs
+	}
+	return 0
+}
+
+func (x *PastHold) GetEndedAtUnixMs() int64 {
+	if x != nil {
+		return x.EndedAtUnixMs
+	}
+	return 0
+}
+
+func (x *PastHold) GetEnd() EventType {
+	if x != nil {
+		return x.End
+	}
+	return EventType_EVENT_ACQUIRED
+}
+
+func (x *PastHold) GetExitStatus() uint32 {
+	if x != nil && x.ExitStatus != nil {
+		return *x.ExitStatus
+	}
+	return 0
+}
+
+func (x *PastHold) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *PastHold) GetForcedBy() string {
+	if x != nil {
+		return x.ForcedBy
+	}
+	return ""
+}
+
 var File_lease_proto protoreflect.FileDescriptor
 
 const file_lease_proto_rawDesc = "" +
@@ -7331,7 +7579,7 @@ const file_lease_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\";\n" +
 	"\aLockRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04lock\x18\x02 \x01(\tR\x04lock\"\x84\x17\n" +
+	"\x04lock\x18\x02 \x01(\tR\x04lock\"\xb4\x17\n" +
 	"\aCommand\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x01 \x01(\x03R\batUnixMs\x12\x12\n" +
@@ -7347,7 +7595,8 @@ const file_lease_proto_rawDesc = "" +
 	"\x05heard\x18\b \x03(\v2\x1c.lockd.lease.v1.HeardRequestR\x05heard\x12\x1f\n" +
 	"\vheld_leases\x18Z \x03(\fR\n" +
 	"heldLeases\x12+\n" +
-	"\x05place\x18n \x01(\v2\x15.lockd.lease.v1.PlaceR\x05place\x12V\n" +
+	"\x05place\x18n \x01(\v2\x15.lockd.lease.v1.PlaceR\x05place\x12.\n" +
+	"\x06ending\x18x \x01(\v2\x16.lockd.lease.v1.EndingR\x06ending\x12V\n" +
 	"\x14claim_initial_ranges\x18\n" +
 	" \x01(\v2\".lockd.lease.v1.ClaimInitialRangesH\x00R\x12claimInitialRanges\x12@\n" +
 	"\fcreate_lease\x18\v \x01(\v2\x1b.lockd.lease.v1.CreateLeaseH\x00R\vcreateLease\x123\n" +
@@ -7391,7 +7640,14 @@ const file_lease_proto_rawDesc = "" +
 	"\fcopy_records\x18Q \x01(\v2\x1b.lockd.lease.v1.CopyRecordsH\x00R\vcopyRecords\x12:\n" +
 	"\n" +
 	"clear_rank\x18d \x01(\v2\x19.lockd.lease.v1.ClearRankH\x00R\tclearRankB\x04\n" +
-	"\x02op\"\x98\x01\n" +
+	"\x02op\"\x97\x01\n" +
+	"\x06Ending\x12$\n" +
+	"\vexit_status\x18\x01 \x01(\rH\x00R\n" +
+	"exitStatus\x88\x01\x01\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
+	"\tforced_by\x18\x03 \x01(\tR\bforcedBy\x12\"\n" +
+	"\ris_taken_back\x18\x04 \x01(\bR\visTakenBackB\x0e\n" +
+	"\f_exit_status\"\x98\x01\n" +
 	"\x0eIdempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x1b\n" +
 	"\tbody_hash\x18\x02 \x01(\fR\bbodyHash\x12%\n" +
@@ -7613,14 +7869,15 @@ const file_lease_proto_rawDesc = "" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\"\xb3\x01\n" +
+	"namespaces\"\xe3\x01\n" +
 	"\x0fDropRemoteLease\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\fR\x05lease\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aexpired\x18\x03 \x01(\bR\aexpired\x12\"\n" +
 	"\rlock_delay_ms\x18\x04 \x01(\x03R\vlockDelayMs\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06forced\x18\x06 \x01(\bR\x06forced\"P\n" +
+	"\x06forced\x18\x06 \x01(\bR\x06forced\x12.\n" +
+	"\x06ending\x18\a \x01(\v2\x16.lockd.lease.v1.EndingR\x06ending\"P\n" +
 	"\x13RemoteLeasesDropped\x129\n" +
 	"\x04acks\x18\x01 \x03(\v2%.lockd.lease.v1.RemoteLeaseDroppedAckR\x04acks\"\x92\x01\n" +
 	"\x15RemoteLeaseDroppedAck\x12\x14\n" +
@@ -7897,7 +8154,7 @@ const file_lease_proto_rawDesc = "" +
 	"\amade_by\x18\r \x01(\tR\x06madeBy\x12\"\n" +
 	"\rmade_with_jwt\x18Z \x01(\bR\vmadeWithJwt\x12\x1e\n" +
 	"\bheard_ms\x18\x0e \x01(\x03H\x00R\aheardMs\x88\x01\x01B\v\n" +
-	"\t_heard_ms\"\xd4\x02\n" +
+	"\t_heard_ms\"\x8a\x03\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12-\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x19.lockd.lease.v1.EventTypeR\x04type\x12\x1c\n" +
@@ -7912,7 +8169,24 @@ const file_lease_proto_rawDesc = "" +
 	"at_unix_ms\x18\n" +
 	" \x01(\x03R\batUnixMs\x12\x14\n" +
 	"\x05slots\x18< \x03(\x05R\x05slots\x12\x1c\n" +
-	"\tresources\x18= \x03(\tR\tresources*<\n" +
+	"\tresources\x18= \x03(\tR\tresources\x12$\n" +
+	"\vexit_status\x18x \x01(\rH\x00R\n" +
+	"exitStatus\x88\x01\x01B\x0e\n" +
+	"\f_exit_status\"n\n" +
+	"\vLockHistory\x12.\n" +
+	"\x05holds\x18\x01 \x03(\v2\x18.lockd.lease.v1.PastHoldR\x05holds\x12/\n" +
+	"\x14last_success_unix_ms\x18\x02 \x01(\x03R\x11lastSuccessUnixMs\"\xa6\x02\n" +
+	"\bPastHold\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12-\n" +
+	"\x13acquired_at_unix_ms\x18\x03 \x01(\x03R\x10acquiredAtUnixMs\x12'\n" +
+	"\x10ended_at_unix_ms\x18\x04 \x01(\x03R\rendedAtUnixMs\x12+\n" +
+	"\x03end\x18\x05 \x01(\x0e2\x19.lockd.lease.v1.EventTypeR\x03end\x12$\n" +
+	"\vexit_status\x18\x06 \x01(\rH\x00R\n" +
+	"exitStatus\x88\x01\x01\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1b\n" +
+	"\tforced_by\x18\b \x01(\tR\bforcedByB\x0e\n" +
+	"\f_exit_status*<\n" +
 	"\x04Mode\x12\x12\n" +
 	"\x0eMODE_EXCLUSIVE\x10\x00\x12\x0f\n" +
 	"\vMODE_SHARED\x10\x01\x12\x0f\n" +
@@ -7995,7 +8269,7 @@ func file_lease_proto_rawDescGZIP() []byte {
 }
 
 var file_lease_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_lease_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_lease_proto_goTypes = []any{
 	(Mode)(0),                     // 0: lockd.lease.v1.Mode
 	(NodeRefusal)(0),              // 1: lockd.lease.v1.NodeRefusal
@@ -8008,230 +8282,237 @@ var file_lease_proto_goTypes = []any{
 	(*MetadataPair)(nil),          // 8: lockd.lease.v1.MetadataPair
 	(*LockRef)(nil),               // 9: lockd.lease.v1.LockRef
 	(*Command)(nil),               // 10: lockd.lease.v1.Command
-	(*IdempotencyKey)(nil),        // 11: lockd.lease.v1.IdempotencyKey
-	(*HeardRequest)(nil),          // 12: lockd.lease.v1.HeardRequest
-	(*HashRange)(nil),             // 13: lockd.lease.v1.HashRange
-	(*ClaimInitialRanges)(nil),    // 14: lockd.lease.v1.ClaimInitialRanges
-	(*EndLostLeases)(nil),         // 15: lockd.lease.v1.EndLostLeases
-	(*NewLease)(nil),              // 16: lockd.lease.v1.NewLease
-	(*CreateLease)(nil),           // 17: lockd.lease.v1.CreateLease
-	(*LockRequest)(nil),           // 18: lockd.lease.v1.LockRequest
-	(*Attempt)(nil),               // 19: lockd.lease.v1.Attempt
-	(*Acquire)(nil),               // 20: lockd.lease.v1.Acquire
-	(*EarlyRound)(nil),            // 21: lockd.lease.v1.EarlyRound
-	(*Place)(nil),                 // 22: lockd.lease.v1.Place
-	(*Successor)(nil),             // 23: lockd.lease.v1.Successor
-	(*ClearRank)(nil),             // 24: lockd.lease.v1.ClearRank
-	(*Withdrawal)(nil),            // 25: lockd.lease.v1.Withdrawal
-	(*Register)(nil),              // 26: lockd.lease.v1.Register
-	(*Registration)(nil),          // 27: lockd.lease.v1.Registration
-	(*ForgetLostLocks)(nil),       // 28: lockd.lease.v1.ForgetLostLocks
-	(*KeepGrants)(nil),            // 29: lockd.lease.v1.KeepGrants
-	(*Batch)(nil),                 // 30: lockd.lease.v1.Batch
-	(*BatchOperation)(nil),        // 31: lockd.lease.v1.BatchOperation
-	(*ForgetLanes)(nil),           // 32: lockd.lease.v1.ForgetLanes
-	(*LaneRef)(nil),               // 33: lockd.lease.v1.LaneRef
-	(*BatchOutcome)(nil),          // 34: lockd.lease.v1.BatchOutcome
-	(*ReleaseRef)(nil),            // 35: lockd.lease.v1.ReleaseRef
-	(*Release)(nil),               // 36: lockd.lease.v1.Release
-	(*TransactionID)(nil),         // 37: lockd.lease.v1.TransactionID
-	(*Prepare)(nil),               // 38: lockd.lease.v1.Prepare
-	(*PreparedLock)(nil),          // 39: lockd.lease.v1.PreparedLock
-	(*Decide)(nil),                // 40: lockd.lease.v1.Decide
-	(*Round)(nil),                 // 41: lockd.lease.v1.Round
-	(*RoundCheckpoint)(nil),       // 42: lockd.lease.v1.RoundCheckpoint
-	(*Finish)(nil),                // 43: lockd.lease.v1.Finish
-	(*Finished)(nil),              // 44: lockd.lease.v1.Finished
-	(*FinishedAck)(nil),           // 45: lockd.lease.v1.FinishedAck
-	(*DropRemoteLease)(nil),       // 46: lockd.lease.v1.DropRemoteLease
-	(*RemoteLeasesDropped)(nil),   // 47: lockd.lease.v1.RemoteLeasesDropped
-	(*RemoteLeaseDroppedAck)(nil), // 48: lockd.lease.v1.RemoteLeaseDroppedAck
-	(*RemoteLeasesEmpty)(nil),     // 49: lockd.lease.v1.RemoteLeasesEmpty
-	(*EmptyRemoteLease)(nil),      // 50: lockd.lease.v1.EmptyRemoteLease
-	(*RemoveIdleLeases)(nil),      // 51: lockd.lease.v1.RemoveIdleLeases
-	(*TrimRegistrations)(nil),     // 52: lockd.lease.v1.TrimRegistrations
-	(*Cancel)(nil),                // 53: lockd.lease.v1.Cancel
-	(*EndLease)(nil),              // 54: lockd.lease.v1.EndLease
-	(*ChangeLease)(nil),           // 55: lockd.lease.v1.ChangeLease
-	(*NoteLostLocks)(nil),         // 56: lockd.lease.v1.NoteLostLocks
-	(*LostLock)(nil),              // 57: lockd.lease.v1.LostLock
-	(*ForceRelease)(nil),          // 58: lockd.lease.v1.ForceRelease
-	(*Expire)(nil),                // 59: lockd.lease.v1.Expire
-	(*EndLockDelay)(nil),          // 60: lockd.lease.v1.EndLockDelay
-	(*LockDelayRef)(nil),          // 61: lockd.lease.v1.LockDelayRef
-	(*CheckpointTimers)(nil),      // 62: lockd.lease.v1.CheckpointTimers
-	(*KeyCheckpoint)(nil),         // 63: lockd.lease.v1.KeyCheckpoint
-	(*PromiseCheckpoint)(nil),     // 64: lockd.lease.v1.PromiseCheckpoint
-	(*LeaseCheckpoint)(nil),       // 65: lockd.lease.v1.LeaseCheckpoint
-	(*LockDelayCheckpoint)(nil),   // 66: lockd.lease.v1.LockDelayCheckpoint
-	(*ForgetKeys)(nil),            // 67: lockd.lease.v1.ForgetKeys
-	(*RememberedKeyRef)(nil),      // 68: lockd.lease.v1.RememberedKeyRef
-	(*ContinueUnfinished)(nil),    // 69: lockd.lease.v1.ContinueUnfinished
-	(*Move)(nil),                  // 70: lockd.lease.v1.Move
-	(*Freeze)(nil),                // 71: lockd.lease.v1.Freeze
-	(*AgeRecords)(nil),            // 72: lockd.lease.v1.AgeRecords
-	(*CopyRecords)(nil),           // 73: lockd.lease.v1.CopyRecords
-	(*Import)(nil),                // 74: lockd.lease.v1.Import
-	(*Activate)(nil),              // 75: lockd.lease.v1.Activate
-	(*Purge)(nil),                 // 76: lockd.lease.v1.Purge
-	(*Thaw)(nil),                  // 77: lockd.lease.v1.Thaw
-	(*Discard)(nil),               // 78: lockd.lease.v1.Discard
-	(*Result)(nil),                // 79: lockd.lease.v1.Result
-	(*Grant)(nil),                 // 80: lockd.lease.v1.Grant
-	(*Holder)(nil),                // 81: lockd.lease.v1.Holder
-	(*Waiter)(nil),                // 82: lockd.lease.v1.Waiter
-	(*LockView)(nil),              // 83: lockd.lease.v1.LockView
-	(*LeaseView)(nil),             // 84: lockd.lease.v1.LeaseView
-	(*Event)(nil),                 // 85: lockd.lease.v1.Event
+	(*Ending)(nil),                // 11: lockd.lease.v1.Ending
+	(*IdempotencyKey)(nil),        // 12: lockd.lease.v1.IdempotencyKey
+	(*HeardRequest)(nil),          // 13: lockd.lease.v1.HeardRequest
+	(*HashRange)(nil),             // 14: lockd.lease.v1.HashRange
+	(*ClaimInitialRanges)(nil),    // 15: lockd.lease.v1.ClaimInitialRanges
+	(*EndLostLeases)(nil),         // 16: lockd.lease.v1.EndLostLeases
+	(*NewLease)(nil),              // 17: lockd.lease.v1.NewLease
+	(*CreateLease)(nil),           // 18: lockd.lease.v1.CreateLease
+	(*LockRequest)(nil),           // 19: lockd.lease.v1.LockRequest
+	(*Attempt)(nil),               // 20: lockd.lease.v1.Attempt
+	(*Acquire)(nil),               // 21: lockd.lease.v1.Acquire
+	(*EarlyRound)(nil),            // 22: lockd.lease.v1.EarlyRound
+	(*Place)(nil),                 // 23: lockd.lease.v1.Place
+	(*Successor)(nil),             // 24: lockd.lease.v1.Successor
+	(*ClearRank)(nil),             // 25: lockd.lease.v1.ClearRank
+	(*Withdrawal)(nil),            // 26: lockd.lease.v1.Withdrawal
+	(*Register)(nil),              // 27: lockd.lease.v1.Register
+	(*Registration)(nil),          // 28: lockd.lease.v1.Registration
+	(*ForgetLostLocks)(nil),       // 29: lockd.lease.v1.ForgetLostLocks
+	(*KeepGrants)(nil),            // 30: lockd.lease.v1.KeepGrants
+	(*Batch)(nil),                 // 31: lockd.lease.v1.Batch
+	(*BatchOperation)(nil),        // 32: lockd.lease.v1.BatchOperation
+	(*ForgetLanes)(nil),           // 33: lockd.lease.v1.ForgetLanes
+	(*LaneRef)(nil),               // 34: lockd.lease.v1.LaneRef
+	(*BatchOutcome)(nil),          // 35: lockd.lease.v1.BatchOutcome
+	(*ReleaseRef)(nil),            // 36: lockd.lease.v1.ReleaseRef
+	(*Release)(nil),               // 37: lockd.lease.v1.Release
+	(*TransactionID)(nil),         // 38: lockd.lease.v1.TransactionID
+	(*Prepare)(nil),               // 39: lockd.lease.v1.Prepare
+	(*PreparedLock)(nil),          // 40: lockd.lease.v1.PreparedLock
+	(*Decide)(nil),                // 41: lockd.lease.v1.Decide
+	(*Round)(nil),                 // 42: lockd.lease.v1.Round
+	(*RoundCheckpoint)(nil),       // 43: lockd.lease.v1.RoundCheckpoint
+	(*Finish)(nil),                // 44: lockd.lease.v1.Finish
+	(*Finished)(nil),              // 45: lockd.lease.v1.Finished
+	(*FinishedAck)(nil),           // 46: lockd.lease.v1.FinishedAck
+	(*DropRemoteLease)(nil),       // 47: lockd.lease.v1.DropRemoteLease
+	(*RemoteLeasesDropped)(nil),   // 48: lockd.lease.v1.RemoteLeasesDropped
+	(*RemoteLeaseDroppedAck)(nil), // 49: lockd.lease.v1.RemoteLeaseDroppedAck
+	(*RemoteLeasesEmpty)(nil),     // 50: lockd.lease.v1.RemoteLeasesEmpty
+	(*EmptyRemoteLease)(nil),      // 51: lockd.lease.v1.EmptyRemoteLease
+	(*RemoveIdleLeases)(nil),      // 52: lockd.lease.v1.RemoveIdleLeases
+	(*TrimRegistrations)(nil),     // 53: lockd.lease.v1.TrimRegistrations
+	(*Cancel)(nil),                // 54: lockd.lease.v1.Cancel
+	(*EndLease)(nil),              // 55: lockd.lease.v1.EndLease
+	(*ChangeLease)(nil),           // 56: lockd.lease.v1.ChangeLease
+	(*NoteLostLocks)(nil),         // 57: lockd.lease.v1.NoteLostLocks
+	(*LostLock)(nil),              // 58: lockd.lease.v1.LostLock
+	(*ForceRelease)(nil),          // 59: lockd.lease.v1.ForceRelease
+	(*Expire)(nil),                // 60: lockd.lease.v1.Expire
+	(*EndLockDelay)(nil),          // 61: lockd.lease.v1.EndLockDelay
+	(*LockDelayRef)(nil),          // 62: lockd.lease.v1.LockDelayRef
+	(*CheckpointTimers)(nil),      // 63: lockd.lease.v1.CheckpointTimers
+	(*KeyCheckpoint)(nil),         // 64: lockd.lease.v1.KeyCheckpoint
+	(*PromiseCheckpoint)(nil),     // 65: lockd.lease.v1.PromiseCheckpoint
+	(*LeaseCheckpoint)(nil),       // 66: lockd.lease.v1.LeaseCheckpoint
+	(*LockDelayCheckpoint)(nil),   // 67: lockd.lease.v1.LockDelayCheckpoint
+	(*ForgetKeys)(nil),            // 68: lockd.lease.v1.ForgetKeys
+	(*RememberedKeyRef)(nil),      // 69: lockd.lease.v1.RememberedKeyRef
+	(*ContinueUnfinished)(nil),    // 70: lockd.lease.v1.ContinueUnfinished
+	(*Move)(nil),                  // 71: lockd.lease.v1.Move
+	(*Freeze)(nil),                // 72: lockd.lease.v1.Freeze
+	(*AgeRecords)(nil),            // 73: lockd.lease.v1.AgeRecords
+	(*CopyRecords)(nil),           // 74: lockd.lease.v1.CopyRecords
+	(*Import)(nil),                // 75: lockd.lease.v1.Import
+	(*Activate)(nil),              // 76: lockd.lease.v1.Activate
+	(*Purge)(nil),                 // 77: lockd.lease.v1.Purge
+	(*Thaw)(nil),                  // 78: lockd.lease.v1.Thaw
+	(*Discard)(nil),               // 79: lockd.lease.v1.Discard
+	(*Result)(nil),                // 80: lockd.lease.v1.Result
+	(*Grant)(nil),                 // 81: lockd.lease.v1.Grant
+	(*Holder)(nil),                // 82: lockd.lease.v1.Holder
+	(*Waiter)(nil),                // 83: lockd.lease.v1.Waiter
+	(*LockView)(nil),              // 84: lockd.lease.v1.LockView
+	(*LeaseView)(nil),             // 85: lockd.lease.v1.LeaseView
+	(*Event)(nil),                 // 86: lockd.lease.v1.Event
+	(*LockHistory)(nil),           // 87: lockd.lease.v1.LockHistory
+	(*PastHold)(nil),              // 88: lockd.lease.v1.PastHold
 }
 var file_lease_proto_depIdxs = []int32{
-	11,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
-	19,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
-	12,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
-	22,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
-	14,  // 4: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
-	17,  // 5: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
-	20,  // 6: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
-	36,  // 7: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
-	53,  // 8: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
-	54,  // 9: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
-	58,  // 10: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
-	59,  // 11: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
-	60,  // 12: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
-	67,  // 13: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
-	38,  // 14: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
-	40,  // 15: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
-	43,  // 16: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
-	44,  // 17: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
-	46,  // 18: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
-	47,  // 19: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
-	49,  // 20: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
-	71,  // 21: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
-	74,  // 22: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
-	75,  // 23: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
-	76,  // 24: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
-	77,  // 25: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
-	78,  // 26: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
-	69,  // 27: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
-	55,  // 28: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
-	56,  // 29: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
-	15,  // 30: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
-	62,  // 31: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
-	51,  // 32: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
-	26,  // 33: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
-	28,  // 34: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
-	52,  // 35: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
-	30,  // 36: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
-	32,  // 37: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
-	29,  // 38: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
-	72,  // 39: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
-	73,  // 40: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
-	24,  // 41: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
-	13,  // 42: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
-	13,  // 43: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
-	8,   // 44: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
-	16,  // 45: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
-	0,   // 46: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
-	16,  // 47: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
-	18,  // 48: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
-	19,  // 49: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
-	8,   // 50: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
-	27,  // 51: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
-	25,  // 52: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
-	21,  // 53: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
-	39,  // 54: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
-	9,   // 55: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
-	11,  // 56: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
-	80,  // 57: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
-	80,  // 58: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
-	16,  // 59: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
-	31,  // 60: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
-	0,   // 61: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
-	1,   // 62: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	33,  // 63: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
-	6,   // 64: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
-	1,   // 65: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
-	35,  // 66: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
-	2,   // 67: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
-	37,  // 68: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
-	20,  // 69: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
-	37,  // 70: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
-	3,   // 71: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
-	39,  // 72: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
-	6,   // 73: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
-	9,   // 74: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
-	41,  // 75: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
-	4,   // 76: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
-	37,  // 77: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
-	37,  // 78: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
-	39,  // 79: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
-	19,  // 80: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
-	45,  // 81: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
-	48,  // 82: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
-	80,  // 83: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
-	50,  // 84: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	50,  // 85: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	50,  // 86: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
-	9,   // 87: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
-	19,  // 88: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
-	5,   // 89: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
-	68,  // 90: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	57,  // 91: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
-	9,   // 92: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
-	9,   // 93: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
-	61,  // 94: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
-	9,   // 95: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
-	65,  // 96: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
-	66,  // 97: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
-	64,  // 98: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
-	42,  // 99: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
-	63,  // 100: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
-	68,  // 101: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
-	61,  // 102: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
-	68,  // 103: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	13,  // 104: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
-	70,  // 105: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
-	70,  // 106: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
-	68,  // 107: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
-	70,  // 108: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
-	70,  // 109: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
-	70,  // 110: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
-	70,  // 111: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
-	70,  // 112: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
-	6,   // 113: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
-	80,  // 114: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
-	80,  // 115: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
-	9,   // 116: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
-	9,   // 117: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
-	19,  // 118: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
-	37,  // 119: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
-	83,  // 120: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
-	57,  // 121: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
-	50,  // 122: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
-	68,  // 123: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
-	27,  // 124: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
-	34,  // 125: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
-	23,  // 126: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
-	0,   // 127: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
-	0,   // 128: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 129: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 130: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
-	8,   // 131: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
-	0,   // 132: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
-	81,  // 133: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
-	82,  // 134: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
-	82,  // 135: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
-	81,  // 136: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
-	8,   // 137: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
-	80,  // 138: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
-	80,  // 139: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
-	7,   // 140: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
-	0,   // 141: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
-	142, // [142:142] is the sub-list for method output_type
-	142, // [142:142] is the sub-list for method input_type
-	142, // [142:142] is the sub-list for extension type_name
-	142, // [142:142] is the sub-list for extension extendee
-	0,   // [0:142] is the sub-list for field type_name
+	12,  // 0: lockd.lease.v1.Command.key:type_name -> lockd.lease.v1.IdempotencyKey
+	20,  // 1: lockd.lease.v1.Command.request:type_name -> lockd.lease.v1.Attempt
+	13,  // 2: lockd.lease.v1.Command.heard:type_name -> lockd.lease.v1.HeardRequest
+	23,  // 3: lockd.lease.v1.Command.place:type_name -> lockd.lease.v1.Place
+	11,  // 4: lockd.lease.v1.Command.ending:type_name -> lockd.lease.v1.Ending
+	15,  // 5: lockd.lease.v1.Command.claim_initial_ranges:type_name -> lockd.lease.v1.ClaimInitialRanges
+	18,  // 6: lockd.lease.v1.Command.create_lease:type_name -> lockd.lease.v1.CreateLease
+	21,  // 7: lockd.lease.v1.Command.acquire:type_name -> lockd.lease.v1.Acquire
+	37,  // 8: lockd.lease.v1.Command.release:type_name -> lockd.lease.v1.Release
+	54,  // 9: lockd.lease.v1.Command.cancel:type_name -> lockd.lease.v1.Cancel
+	55,  // 10: lockd.lease.v1.Command.end_lease:type_name -> lockd.lease.v1.EndLease
+	59,  // 11: lockd.lease.v1.Command.force_release:type_name -> lockd.lease.v1.ForceRelease
+	60,  // 12: lockd.lease.v1.Command.expire:type_name -> lockd.lease.v1.Expire
+	61,  // 13: lockd.lease.v1.Command.end_lock_delay:type_name -> lockd.lease.v1.EndLockDelay
+	68,  // 14: lockd.lease.v1.Command.forget_keys:type_name -> lockd.lease.v1.ForgetKeys
+	39,  // 15: lockd.lease.v1.Command.prepare:type_name -> lockd.lease.v1.Prepare
+	41,  // 16: lockd.lease.v1.Command.decide:type_name -> lockd.lease.v1.Decide
+	44,  // 17: lockd.lease.v1.Command.finish:type_name -> lockd.lease.v1.Finish
+	45,  // 18: lockd.lease.v1.Command.finished:type_name -> lockd.lease.v1.Finished
+	47,  // 19: lockd.lease.v1.Command.drop_remote_lease:type_name -> lockd.lease.v1.DropRemoteLease
+	48,  // 20: lockd.lease.v1.Command.remote_leases_dropped:type_name -> lockd.lease.v1.RemoteLeasesDropped
+	50,  // 21: lockd.lease.v1.Command.remote_leases_empty:type_name -> lockd.lease.v1.RemoteLeasesEmpty
+	72,  // 22: lockd.lease.v1.Command.freeze:type_name -> lockd.lease.v1.Freeze
+	75,  // 23: lockd.lease.v1.Command.import:type_name -> lockd.lease.v1.Import
+	76,  // 24: lockd.lease.v1.Command.activate:type_name -> lockd.lease.v1.Activate
+	77,  // 25: lockd.lease.v1.Command.purge:type_name -> lockd.lease.v1.Purge
+	78,  // 26: lockd.lease.v1.Command.thaw:type_name -> lockd.lease.v1.Thaw
+	79,  // 27: lockd.lease.v1.Command.discard:type_name -> lockd.lease.v1.Discard
+	70,  // 28: lockd.lease.v1.Command.continue_unfinished:type_name -> lockd.lease.v1.ContinueUnfinished
+	56,  // 29: lockd.lease.v1.Command.change_lease:type_name -> lockd.lease.v1.ChangeLease
+	57,  // 30: lockd.lease.v1.Command.note_lost_locks:type_name -> lockd.lease.v1.NoteLostLocks
+	16,  // 31: lockd.lease.v1.Command.end_lost_leases:type_name -> lockd.lease.v1.EndLostLeases
+	63,  // 32: lockd.lease.v1.Command.checkpoint_timers:type_name -> lockd.lease.v1.CheckpointTimers
+	52,  // 33: lockd.lease.v1.Command.remove_idle_leases:type_name -> lockd.lease.v1.RemoveIdleLeases
+	27,  // 34: lockd.lease.v1.Command.register:type_name -> lockd.lease.v1.Register
+	29,  // 35: lockd.lease.v1.Command.forget_lost_locks:type_name -> lockd.lease.v1.ForgetLostLocks
+	53,  // 36: lockd.lease.v1.Command.trim_registrations:type_name -> lockd.lease.v1.TrimRegistrations
+	31,  // 37: lockd.lease.v1.Command.batch:type_name -> lockd.lease.v1.Batch
+	33,  // 38: lockd.lease.v1.Command.forget_lanes:type_name -> lockd.lease.v1.ForgetLanes
+	30,  // 39: lockd.lease.v1.Command.keep_grants:type_name -> lockd.lease.v1.KeepGrants
+	73,  // 40: lockd.lease.v1.Command.age_records:type_name -> lockd.lease.v1.AgeRecords
+	74,  // 41: lockd.lease.v1.Command.copy_records:type_name -> lockd.lease.v1.CopyRecords
+	25,  // 42: lockd.lease.v1.Command.clear_rank:type_name -> lockd.lease.v1.ClearRank
+	14,  // 43: lockd.lease.v1.ClaimInitialRanges.ranges:type_name -> lockd.lease.v1.HashRange
+	14,  // 44: lockd.lease.v1.EndLostLeases.ranges:type_name -> lockd.lease.v1.HashRange
+	8,   // 45: lockd.lease.v1.NewLease.metadata:type_name -> lockd.lease.v1.MetadataPair
+	17,  // 46: lockd.lease.v1.CreateLease.new:type_name -> lockd.lease.v1.NewLease
+	0,   // 47: lockd.lease.v1.LockRequest.mode:type_name -> lockd.lease.v1.Mode
+	17,  // 48: lockd.lease.v1.Acquire.one_shot:type_name -> lockd.lease.v1.NewLease
+	19,  // 49: lockd.lease.v1.Acquire.locks:type_name -> lockd.lease.v1.LockRequest
+	20,  // 50: lockd.lease.v1.Acquire.attempt:type_name -> lockd.lease.v1.Attempt
+	8,   // 51: lockd.lease.v1.Acquire.metadata:type_name -> lockd.lease.v1.MetadataPair
+	28,  // 52: lockd.lease.v1.Acquire.registration:type_name -> lockd.lease.v1.Registration
+	26,  // 53: lockd.lease.v1.Acquire.withdrawal:type_name -> lockd.lease.v1.Withdrawal
+	22,  // 54: lockd.lease.v1.Acquire.early_round:type_name -> lockd.lease.v1.EarlyRound
+	40,  // 55: lockd.lease.v1.EarlyRound.votes:type_name -> lockd.lease.v1.PreparedLock
+	9,   // 56: lockd.lease.v1.ClearRank.lock:type_name -> lockd.lease.v1.LockRef
+	12,  // 57: lockd.lease.v1.Register.key:type_name -> lockd.lease.v1.IdempotencyKey
+	81,  // 58: lockd.lease.v1.ForgetLostLocks.grants:type_name -> lockd.lease.v1.Grant
+	81,  // 59: lockd.lease.v1.KeepGrants.grants:type_name -> lockd.lease.v1.Grant
+	17,  // 60: lockd.lease.v1.Batch.new_lease:type_name -> lockd.lease.v1.NewLease
+	32,  // 61: lockd.lease.v1.Batch.operations:type_name -> lockd.lease.v1.BatchOperation
+	0,   // 62: lockd.lease.v1.BatchOperation.mode:type_name -> lockd.lease.v1.Mode
+	1,   // 63: lockd.lease.v1.BatchOperation.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	34,  // 64: lockd.lease.v1.ForgetLanes.lanes:type_name -> lockd.lease.v1.LaneRef
+	6,   // 65: lockd.lease.v1.BatchOutcome.code:type_name -> lockd.lease.v1.Code
+	1,   // 66: lockd.lease.v1.BatchOutcome.node_refusal:type_name -> lockd.lease.v1.NodeRefusal
+	36,  // 67: lockd.lease.v1.Release.locks:type_name -> lockd.lease.v1.ReleaseRef
+	2,   // 68: lockd.lease.v1.Release.step:type_name -> lockd.lease.v1.ReleaseStep
+	38,  // 69: lockd.lease.v1.Prepare.transaction:type_name -> lockd.lease.v1.TransactionID
+	21,  // 70: lockd.lease.v1.Prepare.acquire:type_name -> lockd.lease.v1.Acquire
+	38,  // 71: lockd.lease.v1.Decide.transaction:type_name -> lockd.lease.v1.TransactionID
+	3,   // 72: lockd.lease.v1.Decide.verdict:type_name -> lockd.lease.v1.Verdict
+	40,  // 73: lockd.lease.v1.Decide.locks:type_name -> lockd.lease.v1.PreparedLock
+	6,   // 74: lockd.lease.v1.Decide.code:type_name -> lockd.lease.v1.Code
+	9,   // 75: lockd.lease.v1.Decide.blocked_by:type_name -> lockd.lease.v1.LockRef
+	42,  // 76: lockd.lease.v1.Decide.next_round:type_name -> lockd.lease.v1.Round
+	4,   // 77: lockd.lease.v1.Round.kind:type_name -> lockd.lease.v1.RoundKind
+	38,  // 78: lockd.lease.v1.RoundCheckpoint.transaction:type_name -> lockd.lease.v1.TransactionID
+	38,  // 79: lockd.lease.v1.Finish.transaction:type_name -> lockd.lease.v1.TransactionID
+	40,  // 80: lockd.lease.v1.Finish.locks:type_name -> lockd.lease.v1.PreparedLock
+	20,  // 81: lockd.lease.v1.Finish.recipients:type_name -> lockd.lease.v1.Attempt
+	46,  // 82: lockd.lease.v1.Finished.acks:type_name -> lockd.lease.v1.FinishedAck
+	11,  // 83: lockd.lease.v1.DropRemoteLease.ending:type_name -> lockd.lease.v1.Ending
+	49,  // 84: lockd.lease.v1.RemoteLeasesDropped.acks:type_name -> lockd.lease.v1.RemoteLeaseDroppedAck
+	81,  // 85: lockd.lease.v1.RemoteLeaseDroppedAck.released:type_name -> lockd.lease.v1.Grant
+	51,  // 86: lockd.lease.v1.RemoteLeasesEmpty.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	51,  // 87: lockd.lease.v1.RemoveIdleLeases.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	51,  // 88: lockd.lease.v1.TrimRegistrations.leases:type_name -> lockd.lease.v1.EmptyRemoteLease
+	9,   // 89: lockd.lease.v1.Cancel.lock:type_name -> lockd.lease.v1.LockRef
+	20,  // 90: lockd.lease.v1.Cancel.attempt:type_name -> lockd.lease.v1.Attempt
+	5,   // 91: lockd.lease.v1.Cancel.reason:type_name -> lockd.lease.v1.CancelReason
+	69,  // 92: lockd.lease.v1.Cancel.unclaimed_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	58,  // 93: lockd.lease.v1.NoteLostLocks.locks:type_name -> lockd.lease.v1.LostLock
+	9,   // 94: lockd.lease.v1.LostLock.lock:type_name -> lockd.lease.v1.LockRef
+	9,   // 95: lockd.lease.v1.ForceRelease.lock:type_name -> lockd.lease.v1.LockRef
+	62,  // 96: lockd.lease.v1.EndLockDelay.locks:type_name -> lockd.lease.v1.LockDelayRef
+	9,   // 97: lockd.lease.v1.LockDelayRef.lock:type_name -> lockd.lease.v1.LockRef
+	66,  // 98: lockd.lease.v1.CheckpointTimers.leases:type_name -> lockd.lease.v1.LeaseCheckpoint
+	67,  // 99: lockd.lease.v1.CheckpointTimers.lock_delays:type_name -> lockd.lease.v1.LockDelayCheckpoint
+	65,  // 100: lockd.lease.v1.CheckpointTimers.promises:type_name -> lockd.lease.v1.PromiseCheckpoint
+	43,  // 101: lockd.lease.v1.CheckpointTimers.rounds:type_name -> lockd.lease.v1.RoundCheckpoint
+	64,  // 102: lockd.lease.v1.CheckpointTimers.keys:type_name -> lockd.lease.v1.KeyCheckpoint
+	69,  // 103: lockd.lease.v1.KeyCheckpoint.key:type_name -> lockd.lease.v1.RememberedKeyRef
+	62,  // 104: lockd.lease.v1.LockDelayCheckpoint.lock_delay:type_name -> lockd.lease.v1.LockDelayRef
+	69,  // 105: lockd.lease.v1.ForgetKeys.keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	14,  // 106: lockd.lease.v1.Move.ranges:type_name -> lockd.lease.v1.HashRange
+	71,  // 107: lockd.lease.v1.Freeze.move:type_name -> lockd.lease.v1.Move
+	71,  // 108: lockd.lease.v1.CopyRecords.move:type_name -> lockd.lease.v1.Move
+	69,  // 109: lockd.lease.v1.CopyRecords.deleted_keys:type_name -> lockd.lease.v1.RememberedKeyRef
+	71,  // 110: lockd.lease.v1.Import.move:type_name -> lockd.lease.v1.Move
+	71,  // 111: lockd.lease.v1.Activate.move:type_name -> lockd.lease.v1.Move
+	71,  // 112: lockd.lease.v1.Purge.move:type_name -> lockd.lease.v1.Move
+	71,  // 113: lockd.lease.v1.Thaw.move:type_name -> lockd.lease.v1.Move
+	71,  // 114: lockd.lease.v1.Discard.move:type_name -> lockd.lease.v1.Move
+	6,   // 115: lockd.lease.v1.Result.code:type_name -> lockd.lease.v1.Code
+	81,  // 116: lockd.lease.v1.Result.grants:type_name -> lockd.lease.v1.Grant
+	81,  // 117: lockd.lease.v1.Result.released:type_name -> lockd.lease.v1.Grant
+	9,   // 118: lockd.lease.v1.Result.not_held:type_name -> lockd.lease.v1.LockRef
+	9,   // 119: lockd.lease.v1.Result.blocked_by:type_name -> lockd.lease.v1.LockRef
+	20,  // 120: lockd.lease.v1.Result.attempt:type_name -> lockd.lease.v1.Attempt
+	38,  // 121: lockd.lease.v1.Result.transaction:type_name -> lockd.lease.v1.TransactionID
+	84,  // 122: lockd.lease.v1.Result.blocking_locks:type_name -> lockd.lease.v1.LockView
+	58,  // 123: lockd.lease.v1.Result.unnoted_losses:type_name -> lockd.lease.v1.LostLock
+	51,  // 124: lockd.lease.v1.Result.trimmed:type_name -> lockd.lease.v1.EmptyRemoteLease
+	69,  // 125: lockd.lease.v1.Result.new_key:type_name -> lockd.lease.v1.RememberedKeyRef
+	28,  // 126: lockd.lease.v1.Result.registration:type_name -> lockd.lease.v1.Registration
+	35,  // 127: lockd.lease.v1.Result.outcomes:type_name -> lockd.lease.v1.BatchOutcome
+	24,  // 128: lockd.lease.v1.Result.superseded_by:type_name -> lockd.lease.v1.Successor
+	0,   // 129: lockd.lease.v1.Grant.mode:type_name -> lockd.lease.v1.Mode
+	0,   // 130: lockd.lease.v1.Holder.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 131: lockd.lease.v1.Holder.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 132: lockd.lease.v1.Waiter.mode:type_name -> lockd.lease.v1.Mode
+	8,   // 133: lockd.lease.v1.Waiter.metadata:type_name -> lockd.lease.v1.MetadataPair
+	0,   // 134: lockd.lease.v1.LockView.mode:type_name -> lockd.lease.v1.Mode
+	82,  // 135: lockd.lease.v1.LockView.holders:type_name -> lockd.lease.v1.Holder
+	83,  // 136: lockd.lease.v1.LockView.queue:type_name -> lockd.lease.v1.Waiter
+	83,  // 137: lockd.lease.v1.LockView.ahead:type_name -> lockd.lease.v1.Waiter
+	82,  // 138: lockd.lease.v1.LockView.found_holder:type_name -> lockd.lease.v1.Holder
+	8,   // 139: lockd.lease.v1.LeaseView.metadata:type_name -> lockd.lease.v1.MetadataPair
+	81,  // 140: lockd.lease.v1.LeaseView.locks:type_name -> lockd.lease.v1.Grant
+	81,  // 141: lockd.lease.v1.LeaseView.waiting:type_name -> lockd.lease.v1.Grant
+	7,   // 142: lockd.lease.v1.Event.type:type_name -> lockd.lease.v1.EventType
+	0,   // 143: lockd.lease.v1.Event.mode:type_name -> lockd.lease.v1.Mode
+	88,  // 144: lockd.lease.v1.LockHistory.holds:type_name -> lockd.lease.v1.PastHold
+	7,   // 145: lockd.lease.v1.PastHold.end:type_name -> lockd.lease.v1.EventType
+	146, // [146:146] is the sub-list for method output_type
+	146, // [146:146] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_lease_proto_init() }
@@ -8279,18 +8560,21 @@ func file_lease_proto_init() {
 		(*Command_CopyRecords)(nil),
 		(*Command_ClearRank)(nil),
 	}
-	file_lease_proto_msgTypes[46].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[50].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[71].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[73].OneofWrappers = []any{}
-	file_lease_proto_msgTypes[76].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[3].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[47].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[51].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[72].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[74].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[77].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[78].OneofWrappers = []any{}
+	file_lease_proto_msgTypes[80].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_lease_proto_rawDesc), len(file_lease_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   78,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -60,7 +60,7 @@ func (b *feedBlock) withEvents(read func(encoded []byte)) {
 
 // eventSize returns an upper bound of the encoded size.
 func eventSize(e *lease.Event) int {
-	size := len(e.Namespace) + len(e.Lock) + len(e.Lease) + len(e.Owner) + len(e.Reason) + 11*binary.MaxVarintLen64
+	size := len(e.Namespace) + len(e.Lock) + len(e.Lease) + len(e.Owner) + len(e.Reason) + 12*binary.MaxVarintLen64
 	if slots := e.Slots(); len(slots) > 0 {
 		size += (1 + len(slots)) * binary.MaxVarintLen32
 	}
@@ -84,6 +84,11 @@ func appendEvent(b []byte, e *lease.Event) []byte {
 	b = binary.AppendUvarint(b, uint64(e.Type))
 	b = binary.AppendUvarint(b, uint64(e.AtUnixMs))
 	b = appendText(b, e.Reason)
+	var status uint64 // one more than the exit status, or 0 for none
+	if e.HasExitStatus {
+		status = uint64(e.ExitStatus) + 1
+	}
+	b = binary.AppendUvarint(b, status)
 	if slots := e.Slots(); len(slots) > 0 { // other events end here
 		b = binary.AppendUvarint(b, uint64(len(slots)))
 		for _, slot := range slots {
@@ -115,6 +120,9 @@ func readEvent(b []byte, namespace string) (rest []byte, e *leasepb.Event) {
 	e.Type = leasepb.EventType(r.uvarint())
 	e.AtUnixMs = int64(r.uvarint())
 	e.Reason = string(r.text())
+	if status := r.uvarint(); status > 0 {
+		e.ExitStatus = new(uint32(status - 1))
+	}
 	if len(r) > 0 {
 		for range r.uvarint() {
 			e.Slots = append(e.Slots, int32(r.uvarint()))

@@ -66,7 +66,7 @@ func (s *Shard) countInRanges(q *shardpb.CountQuery) *shardpb.Count {
 	p := s.State.NextMoveBatch(q.Ranges, cmp.Or(int(q.MaxRecords), math.MaxInt))
 	return &shardpb.Count{
 		Namespaces: uint64(p.NamespaceCount), Ranges: p.Ranges, Records: uint64(p.RecordCount),
-		CopiesAhead: p.CopiesAhead,
+		CopiesAhead: p.CopiesAhead, RecordedHolds: uint64(p.HoldCount),
 	}
 }
 

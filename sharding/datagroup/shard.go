@@ -252,6 +252,8 @@ func (s *Shard) answerQuery(now, received time.Duration, query any) queryReply {
 			return s.awaitLock(now, q)
 		}
 		return s.readLock(now, q)
+	case *shardpb.HistoryQuery:
+		return s.readHistory(q)
 	case *shardpb.EventsQuery:
 		return s.readEvents(now, q)
 	case StaleLockQuery:

@@ -39,6 +39,14 @@ func (s *Shard) readLock(now time.Duration, q *shardpb.LockQuery) queryReply {
 	})
 }
 
+// readHistory needs no outcome of a transaction, because an intent has ended no hold.
+func (s *Shard) readHistory(q *shardpb.HistoryQuery) queryReply {
+	if !s.ownsNamespace(q.Namespace) {
+		return queryReply{err: lease.ErrWrongGroup}
+	}
+	return queryReply{message: s.State.History(q.Namespace, q.Lock)}
+}
+
 // readRemoteLease returns the locks that a remote lease holds or waits for in some namespaces.
 func (s *Shard) readRemoteLease(now time.Duration, q *shardpb.RemoteLeaseQuery) queryReply {
 	id := lease.IDFromBytes(q.Lease)

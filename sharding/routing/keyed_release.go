@@ -66,7 +66,7 @@ func (j *keyedRelease) buildRequest(now time.Duration, t Target) Question {
 	}
 	if j.current == nil {
 		cmd := &leasepb.Command{
-			AtUnixMs: j.cmd.AtUnixMs, Key: j.cmd.Key, Op: &leasepb.Command_Release{Release: j.step},
+			AtUnixMs: j.cmd.AtUnixMs, Key: j.cmd.Key, Ending: j.cmd.Ending, Op: &leasepb.Command_Release{Release: j.step},
 		}
 		j.requests.AddQuotas(cmd)
 		j.current = newCommand(j.requests, cmd, now)

@@ -111,7 +111,9 @@ func (j *multiGroupRelease) commandForRelease(now time.Duration, part *leasepb.R
 	if !part.Withdraw {
 		part.LockDelayMs = j.originalRelease.LockDelayMs
 	}
-	cmd := &leasepb.Command{AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Op: &leasepb.Command_Release{Release: part}}
+	cmd := &leasepb.Command{
+		AtUnixMs: j.cmd.AtUnixMs, Format: j.cmd.Format, Ending: j.cmd.Ending, Op: &leasepb.Command_Release{Release: part},
+	}
 	if !part.Withdraw || j.remembersWithdrawal {
 		cmd.Key = proto.CloneOf(j.cmd.Key)
 		j.requests.AddQuotas(cmd)

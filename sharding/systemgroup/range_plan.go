@@ -157,11 +157,12 @@ func (r *rangeMover) open(c *shardpb.Change, s ring.Move) {
 			}
 			delete(r.rangePlan.silentGroups, s.From)
 			delete(r.rangePlan.silentGroups, s.To)
-			if r.rangePlan.isTooBusyFor(n.Records) {
+			records := n.Records + n.RecordedHolds
+			if r.rangePlan.isTooBusyFor(records) {
 				r.retryLater()
 				return
 			}
-			r.records = n.Records
+			r.records = records
 			m := &shardpb.Move{Change: c.Id, From: r.from, To: r.to, Ranges: n.Ranges, Namespaces: n.Namespaces}
 			m.CopiesAhead = n.CopiesAhead
 			r.proposeCommand(&shardpb.SystemCommand{Op: &shardpb.SystemCommand_OpenMove{OpenMove: &shardpb.OpenMove{Move: m}}})

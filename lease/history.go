@@ -1,0 +1,240 @@
+package lease
+
+import (
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+
+	"lockd/internal/lockhistory"
+	"lockd/lease/leasepb"
+)
+
+// This file connects package lockhistory to the state: it records a hold where one ends, and takes the records through
+// snapshots, moves and restores. Nothing else reads them, so the history decides nothing.
+
+// HistoryFormat is the first format in which locks have a history, and releases a report.
+const HistoryFormat = uint64(oldNoHistory) + 1
+
+// minPlainHoldMillis is how long a hold must last to be recorded if its release says nothing. The fastest paths then
+// pay nothing for the history.
+const minPlainHoldMillis = 1000
+
+// Bounds for the texts of an Ending, in bytes.
+const (
+	MaxReportReasonBytes = 256
+	maxForcedByBytes     = 1024
+)
+
+// endReport is what a command adds to the end of a hold. It changes only the event and the history.
+type endReport struct {
+	hasStatus  bool
+	exitStatus uint8
+	reason     string // of the holder
+	forcedBy   string
+	// isTakenBack: the client never learned of the grant (R13), so there was no hold.
+	isTakenBack bool
+}
+
+// commandReport returns the report of the current command. A malformed one is dropped, because it must not fail a
+// release.
+func (s *State) commandReport() endReport { return s.reportOf(s.scratch.command.GetEnding()) }
+
+func (s *State) reportOf(e *leasepb.Ending) endReport {
+	if e == nil || s.followsOldRule(oldNoHistory) {
+		return endReport{}
+	}
+	if e.GetExitStatus() > math.MaxUint8 || len(e.Reason) > MaxReportReasonBytes || len(e.ForcedBy) > maxForcedByBytes {
+		return endReport{}
+	}
+	return endReport{
+		hasStatus: e.ExitStatus != nil, exitStatus: uint8(e.GetExitStatus()), reason: e.Reason, forcedBy: e.ForcedBy,
+		isTakenBack: e.IsTakenBack,
+	}
+}
+
+// ofLease returns the part of a report that applies to the end of a whole lease, which says nothing about any work.
+func (r endReport) ofLease() endReport {
+	return endReport{forcedBy: r.forcedBy, isTakenBack: r.isTakenBack}
+}
+
+// leaseMessage is the inverse of reportOf for a result of ofLease.
+func (r endReport) leaseMessage() *leasepb.Ending {
+	if r == (endReport{}) {
+		return nil
+	}
+	return &leasepb.Ending{ForcedBy: r.forcedBy, IsTakenBack: r.isTakenBack}
+}
+
+// recordEnd adds the event for the end of a hold, and records the hold in the lock's history.
+func (s *State) recordEnd(p *lockEntry, how endCause) {
+	s.recordEvent(how.eventType, p, how.reason)
+	event, report := &s.outcome.Events[len(s.outcome.Events)-1], how.report
+	event.HasExitStatus, event.ExitStatus = report.hasStatus, report.exitStatus
+	if report.reason != "" {
+		event.Reason = report.reason
+	}
+	if !s.isWorthRecording(event, how) {
+		return
+	}
+	h := &lockhistory.Hold{
+		Token: p.token, Owner: p.owner, AcquiredAtMs: p.grantedAtMillis, EndedAtMs: event.AtUnixMs,
+		HasStatus: report.hasStatus, ExitStatus: report.exitStatus, Reason: report.reason,
+	}
+	switch how.eventType {
+	case leasepb.EventType_EVENT_EXPIRED:
+		h.End = lockhistory.Expired
+	case leasepb.EventType_EVENT_FORCED:
+		h.End, h.Reason, h.ForcedBy = lockhistory.Forced, how.reason, report.forcedBy
+	}
+	// The count must not depend on what the history forgets, or the history would decide where an entry stops.
+	s.scratch.recordedHolds++
+	s.history.Add(historyName(p.lock), h, event.Index, s.historyBudget())
+}
+
+func (s *State) isWorthRecording(end *Event, how endCause) bool {
+	isRestore := s.scratch.command == nil
+	if isRestore || how.report.isTakenBack || s.followsOldRule(oldNoHistory) {
+		return false
+	}
+	isPlain := end.Type == leasepb.EventType_EVENT_RELEASED && how.report == endReport{} && how.lockDelayMillis == 0
+	return !isPlain || end.AtUnixMs-end.GrantedAtUnixMs >= minPlainHoldMillis
+}
+
+func historyName(name lockName) lockhistory.Name {
+	return lockhistory.Name{Hash: HashNamespace(name.namespace), Namespace: name.namespace, Lock: name.lock}
+}
+
+// historyBudget returns this group's share of the cluster's budget. It counts in integers, so that all machines agree.
+func (s *State) historyBudget() int64 {
+	const shift = 32 // the whole ring then has 2^32 parts
+	var parts int64
+	for _, r := range s.activeRanges {
+		parts += int64((r.Last-r.First)>>shift) + 1
+	}
+	return parts * lockhistory.ClusterBudget >> shift
+}
+
+// History returns the recorded holds of a lock, the newest first.
+func (s *State) History(namespace, lock string) *leasepb.LockHistory {
+	l := s.history.Find(historyName(lockName{namespace: namespace, lock: lock}))
+	if l == nil {
+		return &leasepb.LockHistory{}
+	}
+	view := &leasepb.LockHistory{LastSuccessUnixMs: l.LastSuccessMs}
+	for _, h := range slices.Backward(l.Holds) {
+		m := &leasepb.PastHold{
+			Token: h.Token, Owner: h.Owner, AcquiredAtUnixMs: h.AcquiredAtMs, EndedAtUnixMs: h.EndedAtMs,
+			End: endEventType(h.End == lockhistory.Expired, h.End == lockhistory.Forced), Reason: h.Reason,
+			ForcedBy: h.ForcedBy,
+		}
+		if h.HasStatus {
+			m.ExitStatus = new(uint32(h.ExitStatus))
+		}
+		view.Holds = append(view.Holds, m)
+	}
+	return view
+}
+
+// historiesIn yields the histories of the locks in some ranges, in order of hash.
+func (s *replicatedState) historiesIn(in hashRanges) iter.Seq[*lockhistory.Lock] {
+	return func(yield func(*lockhistory.Lock) bool) {
+		for _, r := range in {
+			for l := range s.history.Between(r.First, r.Last) {
+				if !yield(l) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// moveHistories moves the histories of the locks in the ranges.
+func (c *moveSplit) moveHistories() {
+	for _, l := range slices.Collect(c.stayingState.historiesIn(c.ranges)) {
+		c.stayingState.history.Remove(l)
+		c.movingState.history.Put(*l)
+	}
+}
+
+// copyHistories adds the histories of a state with other namespaces. If the group then exceeds its budget, the next
+// holds make it fit again.
+func (s *State) copyHistories(from *State) {
+	for l := range from.historiesIn(wholeHashSpace) {
+		s.history.Put(*l)
+	}
+}
+
+// rangesWithHoldLimit returns the first part of some ranges that has at most so many recorded holds, or one hash.
+func (s *State) rangesWithHoldLimit(of []*leasepb.HashRange, most int) []*leasepb.HashRange {
+	holds, last := 0, uint64(0)
+	for l := range s.historiesIn(newHashRanges(of)) {
+		if holds > 0 && l.Hash != last && holds+len(l.Holds) > most {
+			return rangesUpTo(of, l.Hash-1)
+		}
+		holds, last = holds+len(l.Holds), l.Hash
+	}
+	return of
+}
+
+func (s *State) countHolds(in []*leasepb.HashRange) (holds int) {
+	for l := range s.historiesIn(newHashRanges(in)) {
+		holds += len(l.Holds)
+	}
+	return holds
+}
+
+// codeHistories writes or reads one record for each lock with a history.
+func (s *replicatedState) codeHistories(c *snapshotCodec) {
+	if !c.isReading {
+		for l := range s.historiesIn(wholeHashSpace) {
+			if !c.hasRecord(recordHistory, true) {
+				break // the writer has failed
+			}
+			codeHistory(l, c)
+		}
+		return
+	}
+	for c.hasRecord(recordHistory, false) {
+		var l lockhistory.Lock
+		codeHistory(&l, c)
+		l.Hash = HashNamespace(l.Namespace)
+		if s.history.Find(l.Name) != nil || len(l.Holds) == 0 || len(l.Holds) > lockhistory.MaxHolds {
+			c.failCorrupt("the history of %q comes twice, or has %d holds", l.Namespace+"/"+l.Lock, len(l.Holds))
+			return
+		}
+		s.history.Put(l)
+	}
+}
+
+func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
+	c.codeSharedText(&l.Namespace)
+	c.codeText(&l.Lock)
+	c.codeFlags(&l.IsJob)
+	codeNumber(c, &l.LastIndex)
+	codeSigned(c, &l.LastSuccessMs)
+	codeList(c, &l.Holds, func(field **lockhistory.Hold, c *snapshotCodec) {
+		h := allocated(c, field)
+		codeNumber(c, &h.Token)
+		c.codeText(&h.Owner)
+		codeSigned(c, &h.AcquiredAtMs)
+		codeSigned(c, &h.EndedAtMs)
+		codeNumber(c, &h.End)
+		c.codeFlags(&h.HasStatus)
+		codeNumber(c, &h.ExitStatus)
+		c.codeText(&h.Reason)
+		c.codeText(&h.ForcedBy)
+	})
+	c.endRecord()
+}
+
+// checkHistories returns an error if a history cannot have come from recordEnd in this group.
+func (s *State) checkHistories() error {
+	for l := range s.historiesIn(wholeHashSpace) {
+		isMalformed := slices.ContainsFunc(l.Holds, func(h *lockhistory.Hold) bool { return h.End > lockhistory.Forced })
+		if isMalformed || !isValidLockName(l.Namespace, l.Lock) || !s.OwnsHash(l.Hash) || s.followsOldRule(oldNoHistory) {
+			return fmt.Errorf("the history of %q is malformed, or does not belong here", l.Namespace+"/"+l.Lock)
+		}
+	}
+	return nil
+}
