@@ -15,7 +15,8 @@ info:
     The keepalives and releases of a lock and of a multi-lock also accept a *grant* as their body: the response to the
     acquire, unchanged, which they know by its `lease_id`. Only its `lease`, locks and tokens count. Other fields, such
     as its `ttl`, are ignored, unless they look like a misplaced option: their name begins with `lock` or contains
-    `delay`. A release may add `lock_delay`. On the route of one lock, the grant of another gets 400.
+    `delay`. A release may add `lock_delay`, `exit_status` and `reason`, or have them in the query.
+    On the route of one lock, the grant of another gets 400.
 
     Names are compared byte by byte: `é` as one character (U+00E9) and as `e` with an accent (U+0065 U+0301) are two
     names. In a path, a slash in a lock name is `%2F`.
@@ -149,7 +150,11 @@ paths:
         After a lost response, 200, `lease_not_found` and `not_holder` all mean that the grant has ended.
         After a release without `token`, never acquire that lock with that lease again: a key stops a late copy only for
         two minutes, and only if the first copy succeeded.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+      parameters:
+        - {$ref: "#/components/parameters/IdempotencyKey"}
+        - {$ref: "#/components/parameters/LockDelayInQuery"}
+        - {$ref: "#/components/parameters/ExitStatusInQuery"}
+        - {$ref: "#/components/parameters/ReasonInQuery"}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ReleaseRequest"}}}}
       responses:
         "200":
@@ -272,6 +277,33 @@ paths:
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/OutcomeUnknown"}
+
+  /v1/namespaces/{namespace}/locks/{lock}/history:
+    parameters:
+      - {$ref: "#/components/parameters/Namespace"}
+      - {$ref: "#/components/parameters/LockInPath"}
+      - {$ref: "#/components/parameters/LockInQuery"}
+    get:
+      tags: [locks]
+      operationId: readHistory
+      x-lockd-needs: read
+      summary: List who has held a lock, and how that ended.
+      description: |
+        Linearizable. Current holders are not listed, nor are grants that were taken back before their client knew of
+        them. A release within a hold's first second is recorded only with `exit_status`, `reason` or `lock_delay`.
+        All histories share a fixed budget, so older holds, and in the end unused locks, are forgotten.
+      responses:
+        "200":
+          description: The last holds. An unknown lock has none.
+          headers: {Lockd-Leader: {$ref: "#/components/headers/LockdLeader"}}
+          content: {application/json: {schema: {$ref: "#/components/schemas/LockHistory"}}}
+        "400": {$ref: "#/components/responses/InvalidRequest"}
+        "401": {$ref: "#/components/responses/Unauthenticated"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "421": {$ref: "#/components/responses/WrongCluster"}
+        "429": {$ref: "#/components/responses/CallerQuotaExceeded"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 
   /v1/namespaces/{namespace}/locks/{lock}:
     parameters:
@@ -711,7 +743,11 @@ paths:
 
         Releases that have a key, lack a token and end nothing count against a separate rate, of the size of
         `caller_rate`.
-      parameters: [{$ref: "#/components/parameters/IdempotencyKey"}]
+      parameters:
+        - {$ref: "#/components/parameters/IdempotencyKey"}
+        - {$ref: "#/components/parameters/LockDelayInQuery"}
+        - {$ref: "#/components/parameters/ExitStatusInQuery"}
+        - {$ref: "#/components/parameters/ReasonInQuery"}
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/MultilockReleaseRequest"}}}}
       responses:
         "200":
@@ -1844,6 +1880,9 @@ components:
         The name of the lock, if the path has `-` in its place. Unlike `%2F` in a path, it survives every proxy.
         Without this parameter, `-` is the name.
       schema: {$ref: "#/components/schemas/LockName"}
+    LockDelayInQuery: {name: lock_delay, in: query, description: "As in the body; two different values get 400.", schema: {$ref: "#/components/schemas/ReleaseDelay"}}
+    ExitStatusInQuery: {name: exit_status, in: query, description: "As in the body; two different values get 400.", schema: {$ref: "#/components/schemas/ExitStatus"}}
+    ReasonInQuery: {name: reason, in: query, description: "As in the body; two different values get 400.", schema: {$ref: "#/components/schemas/ReportReason"}}
     LeaseInPath:
       name: lease
       in: path
@@ -2090,6 +2129,29 @@ components:
         repeated: {$ref: "#/components/schemas/Repeated"}
     Repeated: {type: boolean, const: true, description: "This request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
     ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken."}
+    ExitStatus: {type: integer, format: int32, minimum: 0, maximum: 255, description: "How the holder's work ended; 0 is a success. Like `reason`, it is no part of an Idempotency-Key's request: a retry may differ, and the first report counts."}
+    ReportReason: {type: string, description: "A holder's words about the end of its work, for everybody who may read the lock. The text is cut to 256 bytes, and control characters, invalid UTF-8 and lockd's secrets are replaced."}
+    LockHistory:
+      type: object
+      required: [holds]
+      properties:
+        holds:
+          type: array
+          maxItems: 32
+          description: In the order in which they ended, the newest first.
+          items:
+            type: object
+            required: [token, owner, acquired_at, ended_at, end]
+            properties:
+              token: {$ref: "#/components/schemas/Token"}
+              owner: {$ref: "#/components/schemas/Owner"}
+              acquired_at: {$ref: "#/components/schemas/Time"}
+              ended_at: {$ref: "#/components/schemas/Time", description: "By the clock of another node, it can be before `acquired_at`."}
+              end: {type: string, enum: [released, expired, forced]}
+              exit_status: {$ref: "#/components/schemas/ExitStatus"}
+              reason: {type: string, description: "Of the holder's report, or of the forced release."}
+              forced_by: {type: string, description: "The name of the caller that forced it, for callers with `force` for this lock."}
+        last_success_at: {$ref: "#/components/schemas/Time", description: "The end of the last hold with `exit_status` 0, even if that is no longer in `holds`."}
     ReleaseRequest:
       type: object
       required: [lease]
@@ -2097,6 +2159,8 @@ components:
         lease: {$ref: "#/components/schemas/LeaseSecret"}
         token: {$ref: "#/components/schemas/Token"}
         lock_delay: {$ref: "#/components/schemas/ReleaseDelay"}
+        exit_status: {$ref: "#/components/schemas/ExitStatus"}
+        reason: {$ref: "#/components/schemas/ReportReason"}
     Release:
       type: object
       required: [released]
@@ -2328,6 +2392,7 @@ components:
         token: {$ref: "#/components/schemas/Token"}
         slots: {$ref: "#/components/schemas/Slots"}
         resources: {$ref: "#/components/schemas/Resources"}
+        exit_status: {$ref: "#/components/schemas/ExitStatus"}
         reason: {type: string}
         at: {$ref: "#/components/schemas/Time"}
 
@@ -2618,6 +2683,8 @@ components:
               lock: {$ref: "#/components/schemas/LockName"}
               token: {$ref: "#/components/schemas/Token"}
         lock_delay: {$ref: "#/components/schemas/ReleaseDelay"}
+        exit_status: {$ref: "#/components/schemas/ExitStatus"}
+        reason: {$ref: "#/components/schemas/ReportReason"}
     MultilockRelease:
       type: object
       required: [released, not_held]

@@ -182,7 +182,7 @@ func FuzzBatch(f *testing.F) {
 			isSameSecret := want.Lease == nil && !got.hasSecret || want.Lease != nil && *want.Lease == got.secret
 			if err != nil || got.kind != want.Kind || got.lockName != want.lockName || !isSameSecret ||
 				!reflect.DeepEqual(got.requestedMode, want.requestedMode) ||
-				got.token != want.Token || got.lockDelay != want.LockDelay {
+				got.token != want.Token || roundUpToMillis(got.lockDelay) != want.lockDelayMs() || want.ending() != nil {
 				t.Errorf("%s was read as %+v, want %+v, %v", raw.Operations[i], got, want, err)
 			}
 		}

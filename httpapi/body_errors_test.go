@@ -44,7 +44,7 @@ func TestEveryMemberHasACorrectExample(t *testing.T) {
 					continue
 				}
 				text := err.Error()
-				isShown := strings.Contains(text, "such as") || strings.Contains(text, "from 1 to") ||
+				isShown := strings.Contains(text, "such as") || strings.Contains(text, "number from ") ||
 					strings.Contains(text, "true or false") || strings.Contains(text, `must be "`)
 				if !strings.HasPrefix(text, member) || !isShown {
 					t.Errorf("%s: %s as %s: %s", b.name, member, value, text)

@@ -238,6 +238,13 @@ func (f *fakeService) ReadLock(ctx context.Context, read api.LockRead) (*leasepb
 	return view, 12 * time.Millisecond, f.err
 }
 
+func (f *fakeService) ReadHistory(context.Context, string, string) (*leasepb.LockHistory, error) {
+	return &leasepb.LockHistory{LastSuccessUnixMs: 2000, Holds: []*leasepb.PastHold{
+		{Token: 9, End: leasepb.EventType_EVENT_FORCED, Reason: "it hangs", ForcedBy: "ops"},
+		{Token: 7, Owner: "report", End: leasepb.EventType_EVENT_RELEASED, ExitStatus: new(uint32(0))},
+	}}, f.err
+}
+
 func fakeLease(id lease.ID) *leasepb.LeaseView {
 	return &leasepb.LeaseView{
 		Lease: id[:], Namespace: "jobs", Owner: "worker-1", TtlMs: 1500, LockDelayMs: 5000, ExpiresInMs: -1,

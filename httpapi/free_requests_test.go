@@ -1,9 +1,11 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -133,7 +135,8 @@ func TestNoRouteStoresKeysBeyondTheRate(t *testing.T) {
 			e := examples[rt.method+" "+rt.path]
 			paths := []string{e.path}
 			for _, param := range rt.knownParams {
-				paths = append(paths, e.path+"?"+param+"=true")
+				value := cmp.Or(strings.Trim(memberExamples[param], `"`), "true")
+				paths = append(paths, e.path+"?"+param+"="+url.QueryEscape(value))
 			}
 			for _, path := range paths {
 				for _, body := range append([]string{e.body}, moreBodies[e.path]...) {

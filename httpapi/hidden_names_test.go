@@ -150,7 +150,7 @@ var routesWithOtherNames = []string{
 // routesWithoutOtherNames return at most what the request has named, or the owners of a lock that they need a rule for.
 var routesWithoutOtherNames = []string{
 	"POST " + batchPath, "GET " + lockPathPattern, "GET " + lockPathPattern + "/verify",
-	"POST " + lockPathPattern + "/verify", "POST /v1/leases",
+	"POST " + lockPathPattern + "/verify", "GET " + lockPathPattern + "/history", "POST /v1/leases",
 	"GET /v1/cluster/ring", "GET /v1/cluster/moves", "GET /v1/cluster/activity",
 	"GET " + changesPath, "GET " + changesPath + "/{change}", "DELETE " + changesPath + "/{change}",
 	"DELETE " + nodePathPattern, "POST " + nodePathPattern + "/drain", "DELETE " + nodePathPattern + "/drain",

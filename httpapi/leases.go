@@ -228,9 +228,9 @@ func (s *Server) forceReleaseLease(x *requestContext, r *http.Request, req *forc
 	if err := s.mustMayForceLease(x, r, id); err != nil {
 		return err
 	}
-	ended, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_EndLease{EndLease: &leasepb.EndLease{
-		Lease: id[:], Forced: true, Reason: string(req.Reason), LockDelayMs: req.lockDelayMs(),
-	}}})
+	op := &leasepb.EndLease{Lease: id[:], Forced: true, Reason: string(req.Reason), LockDelayMs: req.lockDelayMs()}
+	cmd := &leasepb.Command{Ending: x.forcedEnding(), Op: &leasepb.Command_EndLease{EndLease: op}}
+	ended, err := s.executeWithKey(r.Context(), x, r, cmd)
 	if err != nil {
 		return err
 	}

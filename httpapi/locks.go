@@ -14,7 +14,7 @@ import (
 )
 
 // lockActions are the last path segments of the routes that act on one lock.
-var lockActions = []string{"acquire", "keepalive", "release", "verify", "force-release", "clear-rank"}
+var lockActions = []string{"acquire", "keepalive", "release", "verify", "force-release", "clear-rank", "history"}
 
 // requestedMode is how a lock is asked for.
 type requestedMode struct {
@@ -199,23 +199,25 @@ func (p *requestedMode) lockRequest(namespace, lock string) *leasepb.LockRequest
 }
 
 type releaseRequest struct {
-	Lease     *plainText   `json:"lease"`
-	Token     number       `json:"token"`
-	LockDelay releaseDelay `json:"lock_delay"`
+	Lease *plainText `json:"lease"`
+	Token number     `json:"token"`
+	releaseOptions
 }
 
 func (s *Server) releaseLock(x *requestContext, r *http.Request, req *releaseRequest) error {
+	if err := req.addQuery(r); err != nil {
+		return err
+	}
 	id, err := s.verifyBodyLease(r, req.Lease)
 	if err != nil {
 		return err
 	}
-	released, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_Release{Release: &leasepb.Release{
-		Lease:     id[:],
-		Namespace: x.namespace,
-		Locks:     []*leasepb.ReleaseRef{{Namespace: x.namespace, Lock: x.pathVars[1], Token: uint64(req.Token)}},
-
-		LockDelayMs: roundUpToMillis(req.LockDelay),
-	}}})
+	op := &leasepb.Release{
+		Lease: id[:], Namespace: x.namespace, LockDelayMs: req.lockDelayMs(),
+		Locks: []*leasepb.ReleaseRef{{Namespace: x.namespace, Lock: x.pathVars[1], Token: uint64(req.Token)}},
+	}
+	cmd := &leasepb.Command{Ending: req.ending(), Op: &leasepb.Command_Release{Release: op}}
+	released, err := s.executeWithKey(r.Context(), x, r, cmd)
 	if err != nil {
 		return err
 	}
@@ -265,14 +267,16 @@ func (s *Server) forceReleaseLock(x *requestContext, r *http.Request, req *force
 	if req.Reason == "" {
 		return errReasonRequired
 	}
-	forced, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_ForceRelease{ForceRelease: &leasepb.ForceRelease{
+	op := &leasepb.ForceRelease{
 		Lock:   &leasepb.LockRef{Namespace: x.namespace, Lock: x.pathVars[1]},
 		Token:  uint64(req.Token),
 		Reason: string(req.Reason),
 
 		LockDelayMs: req.lockDelayMs(),
 		LastToken:   reopen.LastToken(r.Context()),
-	}}})
+	}
+	cmd := &leasepb.Command{Ending: x.forcedEnding(), Op: &leasepb.Command_ForceRelease{ForceRelease: op}}
+	forced, err := s.executeWithKey(r.Context(), x, r, cmd)
 	if err != nil {
 		return err
 	}

@@ -149,9 +149,9 @@ func (s *Server) acquireMultilock(x *requestContext, r *http.Request, req *multi
 }
 
 type multilockReleaseRequest struct {
-	Lease     *plainText   `json:"lease"`
-	Locks     []lockToken  `json:"locks"`
-	LockDelay releaseDelay `json:"lock_delay"`
+	Lease *plainText  `json:"lease"`
+	Locks []lockToken `json:"locks"`
+	releaseOptions
 }
 
 // releaseRefs checks the locks to release and converts them. It refuses an empty list,
@@ -168,6 +168,9 @@ func (req *multilockReleaseRequest) releaseRefs() ([]*leasepb.ReleaseRef, error)
 }
 
 func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multilockReleaseRequest) error {
+	if err := req.addQuery(r); err != nil {
+		return err
+	}
 	refs, err := req.releaseRefs()
 	if err != nil {
 		return err
@@ -176,14 +179,15 @@ func (s *Server) releaseMultilock(x *requestContext, r *http.Request, req *multi
 	if err != nil {
 		return err
 	}
-	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true, LockDelayMs: roundUpToMillis(req.LockDelay)}
+	op := &leasepb.Release{Lease: id[:], Locks: refs, Multi: true, LockDelayMs: req.lockDelayMs()}
 	if len(refs) > 0 {
 		op.Namespace, x.namespace = refs[0].Namespace, refs[0].Namespace
 	}
 	if err := x.admitRelease(r, op); err != nil {
 		return err
 	}
-	released, err := s.executeWithKey(r.Context(), x, r, &leasepb.Command{Op: &leasepb.Command_Release{Release: op}})
+	cmd := &leasepb.Command{Ending: req.ending(), Op: &leasepb.Command_Release{Release: op}}
+	released, err := s.executeWithKey(r.Context(), x, r, cmd)
 	if err != nil {
 		return err
 	}

@@ -54,13 +54,23 @@ func (x *requestContext) decodeBody(r *http.Request, limit int, req any) error {
 	body := jsontext.Value(x.body.Bytes())
 	switch {
 	case body.Kind() == '{':
-		return invalidBody(json.Unmarshal(body, req, bodyOptions), req)
+		return invalidBody(unmarshalBody(body, req, bodyOptions), req)
 	case len(body) == 0 || isEmpty(body, "[]") || string(bytes.Trim(body, jsonSpace)) == "null":
 		// PHP writes an empty map as [], and Ansible writes a missing body as null. Neither can be a list that came out
 		// empty by mistake, because no route accepts a list as its body.
 		return nil
 	}
 	return notAnObject(body, req)
+}
+
+// unmarshalBody decodes a JSON object. The reason in a holder's report may be invalid UTF-8, see reportText.
+func unmarshalBody(body []byte, req any, options json.Options) error {
+	err := json.Unmarshal(body, req, options)
+	syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err)
+	if _, hasReport := req.(reporter); hasReport && isSyntax && syntax.JSONPointer == "/reason" {
+		return json.Unmarshal(body, req, options, jsontext.AllowInvalidUTF8(true))
+	}
+	return err
 }
 
 // bodyOptions apply to all requests, so a member of type bool needs no type of its own to accept quotes.

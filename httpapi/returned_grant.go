@@ -36,10 +36,10 @@ type returnedGrant struct {
 	Others map[string]ignoredMember `json:",embed"`
 }
 
-// grantToRelease is a grant to which its holder may have added the option of a release.
+// grantToRelease is a grant to which its holder may have added the options of a release.
 type grantToRelease struct {
 	returnedGrant
-	LockDelay releaseDelay `json:"lock_delay"`
+	releaseOptions
 }
 
 // withBodyOrGrant is withBody for a route that also accepts a grant, of type G. translate turns that into a T.
@@ -53,7 +53,7 @@ func withBodyOrGrant[T, G any](
 		invalid, isInvalid := errors.AsType[*api.InvalidError](err)
 		if isInvalid && invalid.Field != "body" && hasLeaseID(x.body.Bytes()) {
 			grant := new(G)
-			err = invalidBody(json.Unmarshal(x.body.Bytes(), grant), grant)
+			err = invalidBody(unmarshalBody(x.body.Bytes(), grant, nil), grant)
 			if err == nil {
 				req, err = translate(x, grant)
 			}
@@ -73,7 +73,7 @@ func hasLeaseID(body []byte) bool {
 	var object struct {
 		LeaseID *ignoredMember `json:"lease_id"`
 	}
-	return json.Unmarshal(body, &object) == nil && object.LeaseID != nil
+	return json.Unmarshal(body, &object, jsontext.AllowInvalidUTF8(true)) == nil && object.LeaseID != nil
 }
 
 // locks returns the granted locks, at least one, each with its token. An incomplete grant is refused, because it would
@@ -171,12 +171,12 @@ func (g *returnedGrant) tokenOfPathLock(x *requestContext) (number, error) {
 
 func releaseOfGrant(x *requestContext, g *grantToRelease) (*releaseRequest, error) {
 	token, err := g.tokenOfPathLock(x)
-	return &releaseRequest{Lease: g.Lease, Token: token, LockDelay: g.LockDelay}, err
+	return &releaseRequest{Lease: g.Lease, Token: token, releaseOptions: g.releaseOptions}, err
 }
 
 func multilockReleaseOfGrant(_ *requestContext, g *grantToRelease) (*multilockReleaseRequest, error) {
 	locks, err := g.namedLocks()
-	return &multilockReleaseRequest{Lease: g.Lease, Locks: locks, LockDelay: g.LockDelay}, err
+	return &multilockReleaseRequest{Lease: g.Lease, Locks: locks, releaseOptions: g.releaseOptions}, err
 }
 
 func keepaliveOfGrant(x *requestContext, g *returnedGrant) (*lockKeepaliveRequest, error) {

@@ -119,6 +119,12 @@ type LockKeepaliveService interface {
 	CheckLocks(ctx context.Context, id lease.ID, checks []*lease.LockCheck)
 }
 
+// HistoryService reads the histories of locks. With a Service that does not implement it, their route does not exist.
+type HistoryService interface {
+	// ReadHistory reads the history of one lock linearizably. That of an unknown lock is empty.
+	ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error)
+}
+
 // ClusterService describes the cluster, and changes its nodes and groups.
 type ClusterService interface {
 	// DescribeCluster describes nodes and groups as this node knows them.

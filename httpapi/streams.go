@@ -140,6 +140,9 @@ func (a *jsonWriter) writeEvent(e *leasepb.Event) {
 		a.writeUint64("token", e.Token)
 	}
 	a.writeSlots(e.Slots, e.Resources)
+	if e.ExitStatus != nil {
+		a.writeUint64("exit_status", uint64(*e.ExitStatus))
+	}
 	if e.Reason != "" {
 		a.writeString("reason", e.Reason)
 	}

@@ -26,6 +26,7 @@ type nodeService interface {
 	httpapi.LeaseSearchService
 	httpapi.HomeLeaseService
 	httpapi.LockKeepaliveService
+	httpapi.HistoryService
 }
 
 // meteredService counts the acquires and keepalives that pass through it, by outcome, and the

@@ -1,0 +1,50 @@
+package httpapi
+
+import (
+	"net/http"
+
+	"lockd/internal/access"
+	"lockd/lease/leasepb"
+)
+
+func (s *Server) getHistory(x *requestContext, r *http.Request) error {
+	service, ok := s.service.(HistoryService)
+	if !ok {
+		return errNoRoute
+	}
+	history, err := service.ReadHistory(r.Context(), x.namespace, x.pathVars[1])
+	if err != nil {
+		return err
+	}
+	// The names of callers are otherwise only in the audit log.
+	seesForcers := x.caller.May(access.Need{Verb: access.Force, Namespace: x.namespace, LockName: x.pathVars[1]})
+	a := x.response.beginDocument()
+	writeObjects(a, "holds", history.Holds, func(h *leasepb.PastHold) {
+		a.writeUint64("token", h.Token)
+		a.writeString("owner", h.Owner)
+		a.writeTimestamp("acquired_at", h.AcquiredAtUnixMs)
+		a.writeTimestamp("ended_at", h.EndedAtUnixMs)
+		a.writeString("end", eventNames[h.End])
+		if h.ExitStatus != nil {
+			a.writeUint64("exit_status", uint64(*h.ExitStatus))
+		}
+		if h.Reason != "" {
+			a.writeString("reason", h.Reason)
+		}
+		if h.ForcedBy != "" && seesForcers {
+			a.writeString("forced_by", h.ForcedBy)
+		}
+	})
+	if history.LastSuccessUnixMs != 0 {
+		a.writeTimestamp("last_success_at", history.LastSuccessUnixMs)
+	}
+	return x.replyDocument(http.StatusOK)
+}
+
+// forcedEnding names the caller of a forced release for the history. It is nil for a caller without a name.
+func (x *requestContext) forcedEnding() *leasepb.Ending {
+	if x.caller.Name == "" || x.caller.Name == access.Anyone {
+		return nil
+	}
+	return &leasepb.Ending{ForcedBy: x.caller.Name}
+}
