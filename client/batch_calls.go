@@ -184,7 +184,7 @@ func (c *Client) releaseInBatch(ctx context.Context, held heldLock, lockDelay, n
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deadline-c.clock())
 	defer cancel()
-	err := c.release(ctx, []api.LockName{held.name}, []uint64{held.token}, held.lease, lockDelay)
+	err := c.release(ctx, []api.LockName{held.name}, []uint64{held.token}, held.lease, releaseOptions{lockDelay: lockDelay})
 	if isInDoubt && errors.Is(err, ErrLost) {
 		return fmt.Errorf("%w, and now %v", errReleaseInDoubt, err)
 	}

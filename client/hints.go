@@ -114,7 +114,7 @@ func isFinalAtHint(r *Request, err error) bool {
 	case api.LockHeld, api.LeaseNotFound, api.NotHolder, api.ModeConflict, api.IdempotencyMismatch:
 		return true
 	}
-	return lacksBatches(r, err)
+	return lacksBatches(r, err) || lacksReports(err)
 }
 
 // noteCluster records the cluster that a configured node has named. Hints that were confirmed for

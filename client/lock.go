@@ -130,18 +130,18 @@ const unlockTimeout = 10 * time.Second
 // others get the lock when its TTL is over. A second call returns the same as the
 // first one.
 func (l *Lock) Unlock() error {
-	l.unlockOnce.Do(func() { l.unlockErr = l.unlock() })
+	l.unlockOnce.Do(func() { l.unlockErr = l.unlock(report{}) })
 	return l.unlockErr
 }
 
-func (l *Lock) unlock() error {
+func (l *Lock) unlock(report report) error {
 	now := l.client.clock()
 	l.client.renewer.remove(l, now)
 	l.cancel(nil) // the work ends before others can get the lock
 	if l.leaseEnded {
 		return l.lostErr
 	}
-	err := l.release(now)
+	err := l.release(now, releaseOptions{lockDelay: l.holdUntil - now, report: report})
 	switch {
 	case l.lostErr != nil:
 		return l.lostErr
@@ -153,9 +153,9 @@ func (l *Lock) unlock() error {
 	return fmt.Errorf("lockd: release %s: no node has confirmed it, and others may have to wait for up to %v: %w", describeNames(l.names), l.ttl, err)
 }
 
-func (l *Lock) release(now time.Duration) error {
+func (l *Lock) release(now time.Duration, o releaseOptions) error {
 	timeout := min(l.validUntil-now, unlockTimeout) // later, there is nothing left to release
-	err := l.releaseGrants(now, timeout)
+	err := l.releaseGrants(now, timeout, o)
 	if !l.isLeaseShared.Load() || !errors.Is(err, ErrLost) && (err != nil || len(l.names) == 1) {
 		return err
 	}
@@ -163,20 +163,20 @@ func (l *Lock) release(now time.Duration) error {
 	// publish a value. It is never used again, so a late copy of this release does no harm.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), now+timeout-l.client.clock())
 	defer cancel()
-	if restErr := l.client.releaseRest(ctx, l.names, l.lease, l.holdUntil-now); !errors.Is(restErr, ErrLost) {
+	if restErr := l.client.releaseRest(ctx, l.names, l.lease, o); !errors.Is(restErr, ErrLost) {
 		return cmp.Or(err, restErr)
 	}
 	return err
 }
 
-func (l *Lock) releaseGrants(now, timeout time.Duration) error {
-	if l.isBatched {
+func (l *Lock) releaseGrants(now, timeout time.Duration, o releaseOptions) error {
+	if l.isBatched && !o.report.isSet() { // a batch has no room for a report
 		held := heldLock{name: l.names[0], lease: l.lease, token: l.tokens[0]}
-		return l.client.releaseInBatch(l.ctx, held, l.holdUntil-now, now, timeout)
+		return l.client.releaseInBatch(l.ctx, held, o.lockDelay, now, timeout)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
 	defer cancel()
-	return l.client.release(ctx, l.names, l.tokens, l.lease, l.holdUntil-now)
+	return l.client.release(ctx, l.names, l.tokens, l.lease, o)
 }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that

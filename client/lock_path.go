@@ -31,7 +31,7 @@ func pathWithLockInQuery(name api.LockName, rest string) string {
 // refuses the parameter, unless it has already refused the caller the lock named "-".
 func mayBeFromOlderNode(name api.LockName, err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	if !ok {
+	if !ok || lacksReports(err) {
 		return false
 	}
 	_, forbidden, _ := strings.Cut(e.Needs, ":")

@@ -51,7 +51,7 @@ func (a *acquisition) withdraw(ctx context.Context) error {
 		return err
 	}
 	names := a.grantedNames(grant)
-	return a.client.release(ctx, names, tokensOf(grant, len(names)), grant.Lease, 0)
+	return a.client.release(ctx, names, tokensOf(grant, len(names)), grant.Lease, releaseOptions{})
 }
 
 // findLateGrant asks for the locks without waiting. A refusal proves that the key has
