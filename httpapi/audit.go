@@ -132,11 +132,21 @@ func (rt *route) auditedTarget(vars pathVars) string {
 // countRefusal records the answer to a caller, who may be unknown, if it has the status 401 or
 // 403.
 func (s *Server) countRefusal(c *access.Caller, address, requestID string, err error, p *problemMapping) {
-	if p.statusCode == http.StatusUnauthorized || p.statusCode == http.StatusForbidden {
-		s.cfg.AuditLog.CountRefusal(audit.Entry{
-			Caller: cmp.Or(c.Name, access.Anyone), TokenID: string(cmp.Or(c.TokenID, guard.RefusedTokenID(err))),
-			Address: address, RequestID: requestID, Action: "request", Outcome: p.code, Reason: err.Error(),
-			JWTID: c.JWTID,
-		})
+	if p.statusCode != http.StatusUnauthorized && p.statusCode != http.StatusForbidden {
+		return
 	}
+	e := audit.Entry{
+		Caller: cmp.Or(c.Name, access.Anyone), TokenID: string(cmp.Or(c.TokenID, guard.RefusedTokenID(err))),
+		Address: address, RequestID: requestID, Action: "request", Outcome: p.code, Reason: err.Error(),
+		JWTID: c.JWTID,
+	}
+	if s.cfg.AuditLog.HasFile() {
+		s.cfg.AuditLog.CountRefusal(e)
+		return
+	}
+	// A job whose token has expired does not run, and may have nowhere to say so.
+	s.refusalLog.Warn().EmbedObject(&e).Msg("refused a request's credentials")
 }
+
+// loggedRefusals is how many refusals a node without an audit file logs in a minute. Anybody can cause them.
+const loggedRefusals = 10

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/rs/zerolog"
 )
 
 func TestAuditLogNamesTokens(t *testing.T) {
@@ -50,5 +52,21 @@ func TestAuditLogNamesTokens(t *testing.T) {
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("the audit log has %v, want %v", got, want)
+	}
+}
+
+func TestRefusalsAreLoggedWithoutAnAuditFile(t *testing.T) {
+	_, admin := tokenFor(1, "ops", "admin")
+	revokedText, revoked := tokenFor(2, "gone", "admin")
+	var log strings.Builder
+	n := prepare(t, &fakeService{policy: policyOf(admin)}, func(c *Config) {
+		c.Logger, c.AuditLog = zerolog.New(&log), nil
+	})
+	for range 3 * loggedRefusals {
+		n.call("POST", acquirePath, "", bearer(revokedText)...).wantStatus(http.StatusUnauthorized)
+	}
+	lines := strings.Count(log.String(), `"token_id":"`+string(revoked.ID)+`"`)
+	if lines != loggedRefusals || strings.Contains(log.String(), revokedText[len(revokedText)-16:]) {
+		t.Errorf("the log is:\n%s", &log)
 	}
 }

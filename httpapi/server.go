@@ -38,6 +38,7 @@ import (
 	"lockd/httpapi/internal/waitscan"
 	"lockd/internal/access"
 	"lockd/internal/audit"
+	"lockd/internal/boundedlog"
 	"lockd/internal/links"
 )
 
@@ -83,6 +84,7 @@ type Server struct {
 	service          Service
 	guard            *guard.Guard
 	makers           *leasemakers.Cache
+	refusalLog       *boundedlog.Log
 	waitRoom         *waitRoom
 	waitScanner      *waitscan.Scanner
 	router           *mux.Router
@@ -108,6 +110,7 @@ func New(cfg Config, svc Service) *Server {
 	guardConfig := cfg.Config
 	guardConfig.Quotas.AllWaits = 0 // the waitRoom enforces it
 	s.guard = guard.New(s.servingContext, guardConfig, svc)
+	s.refusalLog = boundedlog.New(cfg.Logger, "refused requests", loggedRefusals)
 	s.makers = leasemakers.New(s.readLeaseMaker)
 	s.waitScanner = waitscan.NewScanner(func(ctx context.Context, limit int) (api.Waits, bool, error) {
 		return s.service.ListWaits(ctx, limit)

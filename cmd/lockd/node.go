@@ -63,7 +63,7 @@ func openClusterNode(ctx context.Context, c Config, rest net.Addr, peers net.Lis
 		Quotas:      c.groupQuotas(), Heartbeat: c.HeartbeatInterval, ElectionTimeout: c.ElectionTimeout, SnapshotBytes: uint64(c.SnapshotBytes),
 		MemoryBytes: c.memoryBudget(memorySize()), MetricsNamespaces: c.MetricsNamespaces,
 		DataGroups: datagroup.Config{
-			TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m),
+			TransactionPhase: m.ObservePhase, HoldEnded: observeHoldEnd(m), HoldExpired: logExpiries(logger),
 			NamedLocks: datagroup.NewNamedLocks(namedLocks),
 		},
 		Observer: consensus.Observer{

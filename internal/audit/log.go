@@ -166,10 +166,13 @@ var errSlowDisk = errors.New("audit log: its disk takes too long for a line")
 // CountRefusal counts a refused request. The next line about its caller and token has the number of
 // refusals, and the other fields of the last one. Without a file, refusals are not recorded.
 func (l *Log) CountRefusal(e Entry) {
-	if l != nil && l.path != "" {
+	if l.HasFile() {
 		l.refusals.count(e)
 	}
 }
+
+// HasFile reports whether the log has a file of its own.
+func (l *Log) HasFile() bool { return l != nil && l.path != "" }
 
 // reportRefusals writes the lines about refusals until Close.
 func (l *Log) reportRefusals() {

@@ -35,6 +35,8 @@ type Config struct {
 	// HoldEnded, if set, is called by the goroutine of a group that this node leads when a lock
 	// loses a holder, with the type of the event and the time since the grant. It must not block.
 	HoldEnded func(namespace string, how leasepb.EventType, held time.Duration)
+	// HoldExpired, if set, is called in the same way with the event of each expiry, which it must not keep.
+	HoldExpired func(*lease.Event)
 	// NamedLocks, if set, have metrics of their own.
 	NamedLocks *NamedLocks
 	// Host runs scans and counts refusals; sharding.Open sets it. Without one, scans run on the group's goroutine.

@@ -69,6 +69,9 @@ func (s *Shard) countEvents(events []lease.Event) {
 		case leasepb.EventType_EVENT_RELEASED, leasepb.EventType_EVENT_EXPIRED, leasepb.EventType_EVENT_FORCED:
 			if e.Type == leasepb.EventType_EVENT_EXPIRED {
 				s.Metrics.expiryCount.Add(1)
+				if f := s.config.HoldExpired; f != nil {
+					f(e)
+				}
 			}
 			if f := s.config.HoldEnded; f != nil {
 				// The two times can be those of different nodes.
