@@ -250,7 +250,8 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 			return
 		}
 	}
-	fmt.Fprintf(out, "try: curl %s-d '{\"ttl\":\"5m\"}' %s/v1/namespaces/demo/locks/hello/acquire\n", header, url)
+	const request = `{"ttl":"5m","owner":"me"}`
+	fmt.Fprintf(out, "try: curl %s-d '%s' %s/v1/namespaces/demo/locks/hello/acquire\n", header, request, url)
 	if v, err := node.DescribeCluster(ctx); err == nil && len(v.Nodes) == 2 {
 		fmt.Fprintln(out, "two nodes tolerate no failure: the second one only has a copy; let a third one join")
 	}
