@@ -45,7 +45,7 @@ lease=$(lockd keepalive --print-lease) || exit
 LOCKD_LEASE=$lease`,
 	"lockd release": `
 # Release the locks when the script exits. After a signal, let the current step finish first.
-trap 'lockd release' EXIT
+trap 'lockd release --exit-status $?' EXIT
 trap 'exit 1' HUP INT TERM`,
 	"lockd locks": `
 lockd locks

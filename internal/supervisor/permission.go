@@ -1,12 +1,14 @@
 package supervisor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"time"
 	"unsafe"
 
@@ -20,13 +22,13 @@ type permission struct{ *sharedMemory }
 
 // sharedMemory is also mapped by nested supervisors. They may be of another release, so add fields only at the end.
 type sharedMemory struct {
-	end           atomic.Int64     // of the permission, on permissionClock, in nanoseconds
-	id            atomic.Uint64    // see Address
-	fatalSignal   atomic.Int64     // that killed the command or interrupted Prepare, or 0
-	borrowed      [256]atomic.Bool // see Outer.Borrow
-	sharers       atomic.Int64     // see Outer.Share
-	witness       atomic.Int64     // the watchdog's idle process, or 0
-	isInterrupted atomic.Bool      // the watchdog has received a signal that stops a job
+	end         atomic.Int64     // of the permission, on permissionClock, in nanoseconds
+	id          atomic.Uint64    // see Address
+	fatalSignal atomic.Int64     // that killed the command or interrupted Prepare, or 0
+	borrowed    [256]atomic.Bool // see Outer.Borrow
+	sharers     atomic.Int64     // see Outer.Share
+	witness     atomic.Int64     // the watchdog's idle process, or 0
+	interrupt   atomic.Int32     // the first signal that stops a job which the watchdog has received, or 0
 }
 
 // unlimited is the end of a permission while there is no command.
@@ -61,11 +63,12 @@ func openPermission(file *os.File) (permission, error) {
 	return permission{(*sharedMemory)(unsafe.Pointer(&memory[0]))}, nil
 }
 
-// wasInterrupted reports whether the job has got a signal that stops it, even if that has not been forwarded yet.
+// interruptedBy returns the signal that has told the job to stop, even if that has not been forwarded yet, or 0.
 // Ctrl-C and systemd signal the command directly, so it can exit before the watchdog has woken up. The witness has its
-// copy by then, and the watchdog sets the flag before it replaces the witness. Hence the order of the two reads.
-func (p permission) wasInterrupted() bool {
-	return hasPendingInterrupt(int(p.witness.Load())) || p.isInterrupted.Load()
+// copy by then, and the watchdog stores its own before it replaces the witness. Hence the order of the two reads.
+func (p permission) interruptedBy() syscall.Signal {
+	pending := pendingInterrupt(int(p.witness.Load()))
+	return cmp.Or(syscall.Signal(p.interrupt.Load()), pending)
 }
 
 // isLent reports whether a nested supervisor uses one of the locks.

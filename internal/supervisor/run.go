@@ -15,6 +15,8 @@ type run struct {
 	*descendants
 	status                           syscall.WaitStatus
 	hasExited, isExpired, isTimedOut bool
+	hasLostWatchdog                  bool
+	hasStoppedHelpers                bool // processes that the command left behind did not exit by themselves
 
 	timeoutAt     time.Duration // when MaxTime is over
 	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
@@ -74,7 +76,9 @@ func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
 		r.Report(fmt.Sprintf("the time limit of %v is over; the command has %v to exit", r.MaxTime, r.Grace))
 		r.terminate(now)
 	case now >= r.helpersDueAt:
-		r.reportHelpers()
+		helpers := r.list()
+		r.hasStoppedHelpers = len(helpers) > 0
+		r.reportHelpers(helpers)
 		r.terminate(now)
 	}
 	switch {
@@ -101,8 +105,7 @@ func (r *run) terminate(now time.Duration) {
 // maxNamedHelpers bounds the length of a message.
 const maxNamedHelpers = 10
 
-func (r *run) reportHelpers() {
-	helpers := r.list()
+func (r *run) reportHelpers(helpers []process) {
 	if len(helpers) == 0 {
 		return
 	}

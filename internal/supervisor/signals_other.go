@@ -31,6 +31,6 @@ func (*witness) isForGroup(s syscall.Signal) bool { return mayBeFromTerminal(s) 
 
 func (*witness) process() int { return 0 }
 
-func hasPendingInterrupt(int) bool { return false }
+func pendingInterrupt(int) syscall.Signal { return 0 }
 
 func (*witness) close() {}

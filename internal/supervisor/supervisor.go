@@ -137,22 +137,22 @@ type Limits struct {
 }
 
 // Run runs the command until nothing is left of it, and returns its exit status: 128+n
-// after signal n, StatusExpired if it was ended because the permission was over, or StatusTimedOut. The
-// error tells that the command could not be started.
-func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, err error) {
-	status, err = s.runUntilGone(cmd, limits)
+// after signal n, StatusExpired if it was ended because the permission was over, or StatusTimedOut. It also
+// returns the outcome of the work. The error tells that the command could not be started.
+func (s *Supervisor) Run(cmd *exec.Cmd, limits Limits) (status int, outcome Outcome, err error) {
+	status, outcome, err = s.runUntilGone(cmd, limits)
 	s.stopJob(false) // a command can end while it is stopped
 	// Not deferred: if this process crashes, the watchdog must see that it has to end the
 	// command.
 	s.permission.end.Store(unlimited)
-	return status, err
+	return status, outcome, err
 }
 
-func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err error) {
+func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, outcome Outcome, err error) {
 	// If this process is stopped from here on, the watchdog kills it when the time is over.
 	if _, remaining := s.updatePermission(limits.Remaining); remaining <= 0 {
 		limits.OnExpiry(0)
-		return StatusExpired, nil
+		return StatusExpired, expiredOutcome, nil
 	}
 	var isStopped atomic.Bool
 	d, err := s.start(cmd, limits.Report, func(stopped bool) {
@@ -160,12 +160,12 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 		s.stopJob(stopped)
 	})
 	if err != nil {
-		return 0, err
+		return 0, Outcome{}, err
 	}
 	r := newRun(limits, d, readClock())
 	for {
-		if r.mayLeaveDaemons() && !s.permission.wasInterrupted() && s.permission.revokeUnlessLent() {
-			return r.exitStatus(), nil
+		if r.mayLeaveDaemons() && s.permission.interruptedBy() == 0 && s.permission.revokeUnlessLent() {
+			return r.exitStatus(), r.outcome(0), nil
 		}
 		now, remaining := s.updatePermission(r.Remaining)
 		pause := min(r.endIfDue(now, remaining), r.checkOwnersIfDue(now))
@@ -175,12 +175,12 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, err
 			if r.status.Signaled() {
 				s.permission.fatalSignal.Store(int64(r.status.Signal()))
 			}
-			return status, nil
+			return status, r.outcome(s.permission.interruptedBy()), nil
 		case status := <-r.ended:
 			r.commandExited(status, readClock())
 		case received, open := <-s.signals:
-			if !open { // the watchdog has died
-				s.signals, r.killAt = nil, now
+			if !open {
+				s.signals, r.killAt, r.hasLostWatchdog = nil, now, true
 			} else if received.Signal != syscall.SIGCONT || isStopped.Load() {
 				s.deliver(received, cmd.Process, r)
 			}

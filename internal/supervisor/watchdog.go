@@ -87,7 +87,7 @@ func Watch(locks string, report func(text string)) (Exit, error) {
 			received[s] = true
 			number := s.(syscall.Signal)
 			if slices.Contains(interrupts, number) {
-				w.permission.isInterrupted.Store(true)
+				w.permission.interrupt.CompareAndSwap(0, int32(number))
 			}
 			isForGroup := witness.isForGroup(number)
 			w.permission.witness.Store(int64(witness.process()))

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -91,10 +90,15 @@ func (w *witness) process() int {
 	return w.idle.Process.Pid
 }
 
-// hasPendingInterrupt reports whether the idle process of a witness has got a signal that stops a job.
-func hasPendingInterrupt(process int) bool {
+// pendingInterrupt returns a signal that stops a job if the idle process of a witness has got one, and else 0.
+func pendingInterrupt(process int) syscall.Signal {
 	pending, _ := readSignalSet(process, "ShdPnd") // none if the process is gone
-	return slices.ContainsFunc(interrupts, func(s syscall.Signal) bool { return pending&setOf(s) != 0 && !isIgnored(s) })
+	for _, s := range interrupts {
+		if pending&setOf(s) != 0 && !isIgnored(s) {
+			return s
+		}
+	}
+	return 0
 }
 
 func (w *witness) close() {

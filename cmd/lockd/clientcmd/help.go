@@ -62,6 +62,9 @@ The command gets lockd's addresses and credentials, and these variables. Lists h
     LOCKD_SLOT           with --limit or --pool: a number from 0 for each permit; unset above 64
     LOCKD_RESOURCE       with --any: the lock's name without the namespace; with --pool: the resource
 
+The lock's history shows a success only if the command exited with 0, was not told to stop, left
+nothing that had to be killed, and lost no lock.
+
 lockd run exits with the command's status, or with one of these:
 `
 	for _, row := range runExitStatuses {

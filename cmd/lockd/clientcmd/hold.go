@@ -43,8 +43,10 @@ that cannot be parsed prints only to standard error. With --output json, each li
     {"event":"held","tokens":[7],"remaining_ms":29300,"names":["a/b"],"slots":[],"resources":[]}
     {"event":"released","reason":"the input has ended"}
 
-To release the locks, write the exact line "lockd:release", and wait for the exit. Closing the input
-also releases them, or withdraws a wait, but only if no forked worker has a copy of the pipe.
+To release the locks, write the line "lockd:release", and wait for the exit. "lockd:release STATUS"
+also records in their history how the work ended: 0 is a success, and anything but 0 to 255 counts
+as 255. Closing the input also releases the locks, or withdraws a wait, but only if no forked worker
+has a copy of the pipe.
 
 If the program exits without a release, the locks stay until the last promised time is over, because
 a child may be finishing the step. If a child has the pipe, they stay for as long as somebody asks
@@ -192,11 +194,16 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 	select {
 	case <-l.Context().Done():
 		h.out.finish(holdLost, context.Cause(l.Context()))
-		h.keepRemainingLocks(ctx, l, holdUntil)
+		lease := h.keepRemainingLocks(ctx, l)
+		ended := h.reportedOutcome(ctx)
+		if lease != "" {
+			h.releaseRemainingLocks(lease, holdUntil, ended)
+		}
+		_ = h.unlock(l, names, ended) // its error is the loss
 		return holdLost
 	case <-ctx.Done():
 	}
-	err := l.Unlock()
+	err := h.unlock(l, names, h.reportedOutcome(ctx))
 	if errors.Is(err, client.ErrLost) {
 		return h.out.finish(holdLost, err)
 	}
@@ -205,4 +212,24 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 	}
 	// Even if no node has confirmed the release, the work was done under the lock.
 	return h.out.finish(holdReleased, cmp.Or(err, context.Cause(ctx)))
+}
+
+// reportedOutcome returns the outcome with which the program has ended the dialogue of ctx, or nil if it gave none.
+func (h *holder) reportedOutcome(ctx context.Context) *outcome {
+	end, hasStatus := errors.AsType[endWithStatus](context.Cause(ctx))
+	if !hasStatus {
+		return nil
+	}
+	ended, err := parseOutcome(end.status)
+	if err != nil {
+		h.report("warning: " + err.Error())
+	}
+	return &ended
+}
+
+func (h *holder) unlock(l *client.Lock, names []string, ended *outcome) error {
+	if ended == nil {
+		return l.Unlock()
+	}
+	return unlockWithOutcome(h.client, l, names, *ended)
 }

@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
+	"unicode"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
@@ -18,8 +20,8 @@ import (
 	"lockd/cmd/lockd/cli"
 )
 
-// releaseLine is the only line of input that is no question. Its prefix keeps it apart from any text that programs
-// send as questions.
+// releaseLine, which an exit status may follow, is the only line of input that is no question. Its prefix keeps it
+// apart from any text that programs send as questions.
 const releaseLine = "lockd:release"
 
 var (
@@ -135,17 +137,46 @@ func readQuestions(in io.Reader, ask func()) error {
 	lines := bufio.NewReader(in)
 	for {
 		line, err := lines.ReadSlice('\n')
-		if err == nil && string(bytes.TrimSuffix(line[:len(line)-1], []byte("\r"))) == releaseLine {
-			return errReleaseRequested
+		status, isRelease := cutReleaseLine(string(line))
+		if isRelease && errors.Is(err, bufio.ErrBufferFull) {
+			status += "..." // what is missing may make it another number, or none
 		}
 		for errors.Is(err, bufio.ErrBufferFull) {
 			_, err = lines.ReadSlice('\n')
 		}
-		if err != nil {
-			return explainEndOfInput(err)
+		switch {
+		case err != nil:
+			return withStatus(explainEndOfInput(err), status)
+		case isRelease:
+			return withStatus(errReleaseRequested, status)
 		}
 		ask()
 	}
+}
+
+// cutReleaseLine returns what follows releaseLine, which need not be a valid status. A longer word, such as
+// "lockd:released", is a question.
+func cutReleaseLine(line string) (status string, isRelease bool) {
+	rest, isRelease := strings.CutPrefix(line, releaseLine)
+	if next, _ := utf8.DecodeRuneInString(rest); !isRelease || unicode.IsLetter(next) {
+		return "", false
+	}
+	return strings.TrimSpace(rest), true
+}
+
+// endWithStatus is the end of an input whose last line has an exit status.
+type endWithStatus struct {
+	error
+	status string
+}
+
+func (e endWithStatus) Unwrap() error { return e.error }
+
+func withStatus(end error, status string) error {
+	if status == "" {
+		return end
+	}
+	return endWithStatus{end, status}
 }
 
 // explainEndOfInput accepts any error of a read: the socket of a dead program may be reset, and a closed terminal

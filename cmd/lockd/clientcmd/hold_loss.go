@@ -12,14 +12,13 @@ import (
 	"lockd/client"
 )
 
-// keepRemainingLocks keeps what is left of a lost Lock until ctx is done, and then releases it. The client stops
-// renewing when one of several locks is taken away, but unlike lockd run, lockd hold cannot stop the work under the
-// others. It promises the program no more time, so a failed keepalive only waits for the next one.
-func (h *holder) keepRemainingLocks(ctx context.Context, l *client.Lock, holdUntil time.Time) {
-	defer func() { _ = l.Unlock() }() // its error is the loss
+// keepRemainingLocks keeps what is left of a lost Lock until ctx is done. It returns the lease, or "" if nothing is
+// left. The client stops renewing when one of several locks is taken away, but unlike lockd run, lockd hold cannot stop
+// the work under the others. It promises the program no more time, so a failed keepalive only waits for the next one.
+func (h *holder) keepRemainingLocks(ctx context.Context, l *client.Lock) string {
 	if len(l.Tokens()) == 1 {
 		<-ctx.Done()
-		return
+		return ""
 	}
 	lease := l.Lease()
 	ticker := time.NewTicker(h.options.ttl / 4)
@@ -30,7 +29,7 @@ func (h *holder) keepRemainingLocks(ctx context.Context, l *client.Lock, holdUnt
 		if err := h.post(ctx, keepalive, &response); err == nil && len(response.Results) == 1 {
 			if response.Results[0].Code == api.LeaseNotFound {
 				<-ctx.Done()
-				return
+				return ""
 			}
 			lease = cmp.Or(response.Results[0].Lease, lease) // it changes with the cluster's lease key
 		}
@@ -39,13 +38,25 @@ func (h *holder) keepRemainingLocks(ctx context.Context, l *client.Lock, holdUnt
 		case <-ticker.C:
 		}
 	}
-	// Unlock would send nothing after the last deadline that the client knows of.
+	return lease
+}
+
+// releaseRemainingLocks releases what keepRemainingLocks has kept. Unlock would send nothing after the last deadline
+// that the client knows of.
+func (h *holder) releaseRemainingLocks(lease string, holdUntil time.Time, ended *outcome) {
+	if ended != nil {
+		ended = new(afterLoss(*ended))
+	}
 	release := api.ReleaseRequest{Lease: lease}
 	if delay := time.Until(holdUntil); delay > 0 {
 		release.LockDelay = delay.String()
 	}
-	request := client.Request{Path: "/v1/multilock/release", IdempotencyKey: rand.Text(), Body: release}
-	if err := h.post(context.WithoutCancel(ctx), request, nil); err != nil && !errors.Is(err, client.ErrLost) {
+	request := client.Request{Path: "/v1/multilock/release", IdempotencyKey: rand.Text()}
+	err := sendRelease(release, ended, func(body api.ReleaseRequest) error {
+		request.Body = body
+		return h.post(context.Background(), request, nil)
+	})
+	if err != nil && !errors.Is(err, client.ErrLost) {
 		h.report("the remaining locks stay held until their TTL is over: " + err.Error())
 	}
 }

@@ -405,35 +405,3 @@ func keepaliveCommand(f *pflag.FlagSet) cli.RunFunc {
 		return err
 	})
 }
-
-// releaseCommand is lockd release: it ends the lease with all its locks.
-func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
-	c := new(call)
-	c.bindFlags(f)
-	delay := f.Duration("lock-delay", 0, "keep the locks closed to others for this `time` after the release, up to 24h")
-	return c.withLease(func(ctx context.Context, secret string) error {
-		if *delay < 0 || *delay > maxLockDelay {
-			return cli.Usagef("--lock-delay %v is not from 0 to %v", *delay, maxLockDelay)
-		}
-		// A script's exit trap also runs after its own acquire was refused. The lease is then still the inherited one,
-		// and the job around the script would continue without its lock.
-		isInUse, err := isLeaseOfActiveRun(secret)
-		if err != nil {
-			return err
-		}
-		if isInUse {
-			cmdline.Warnf(c.Stderr,
-				"nothing was released: %s belongs to a lockd run, which releases it when its command exits",
-				leaseVariable)
-			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
-		}
-		if *delay > 0 {
-			return c.releaseWithDelay(ctx, secret, *delay)
-		}
-		text, err := c.revokeLease(ctx, secret, nil)
-		if err != nil {
-			return err
-		}
-		return c.print(text, func(io.Writer) {})
-	})
-}

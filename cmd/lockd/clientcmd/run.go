@@ -172,10 +172,10 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		})
 		return err
 	})
-	status := 0
+	status, ended := 0, notStarted(exitRunFailed)
 	switch stopped, isStopped := errors.AsType[supervisor.SignalError](err); {
 	case isStopped:
-		status, err = exitBySignal+int(stopped.Signal), nil
+		status, ended, err = exitBySignal+int(stopped.Signal), stopped.Outcome(), nil
 	case errors.Is(err, errStepCancelled):
 		report(err.Error())
 		status, err = exitRunFailed, nil
@@ -206,11 +206,14 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		}
 		var cmd *exec.Cmd
 		if cmd, err = o.newCommand(s, command, names, held, outerRuns); err == nil {
-			status, err = s.Run(cmd, limits)
+			status, ended, err = s.Run(cmd, limits)
+		}
+		if err != nil {
+			ended = notStarted(startStatus(err))
 		}
 	}
 	if held != nil { // also if a signal came together with the locks
-		if err := held.release(); err != nil {
+		if err := held.release(ended); err != nil {
 			report(strings.TrimPrefix(err.Error(), "lockd: "))
 			if errors.Is(err, client.ErrLost) {
 				status = supervisor.StatusExpired
@@ -232,8 +235,8 @@ type heldLocks struct {
 	resources  []string
 	isBorrowed bool // from an outer lockd run
 	remaining  func() time.Duration
-	whyEnding  func() string // explains an expiry
-	release    func() error
+	whyEnding  func() string       // explains an expiry
+	release    func(outcome) error // borrowed locks ignore the outcome, which the outer run reports
 }
 
 // takeLocks borrows the locks from an outer run, or acquires them.
@@ -259,14 +262,16 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 	if err != nil {
 		return nil, err
 	}
+	names = o.grantedNames(l, names)
+	release := func(ended outcome) error { return unlockWithOutcome(c, l, names, ended) }
 	if err := o.awaitRoomForGrace(l); err != nil {
-		return nil, cmp.Or(l.Unlock(), err)
+		return nil, cmp.Or(release(notStarted(exitRunFailed)), err)
 	}
 	cause := new(lossCause)
 	remaining := func() time.Duration { return o.remaining(l, cause) }
 	return &heldLocks{
-		names: o.grantedNames(l, names), lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(),
-		resources: l.Resources(), remaining: remaining, whyEnding: cause.String, release: l.Unlock,
+		names: names, lease: l.Lease(), tokens: l.Tokens(), slots: l.Slots(),
+		resources: l.Resources(), remaining: remaining, whyEnding: cause.String, release: release,
 	}, nil
 }
 
@@ -329,11 +334,17 @@ func (o *runOptions) remaining(l *client.Lock, cause *lossCause) time.Duration {
 }
 
 // startError tells why the command cannot be started.
-func startError(err error) error {
+func startError(err error) error { return cli.StatusError{Status: startStatus(err), Err: err} }
+
+func startStatus(err error) int {
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		return cli.StatusError{Status: exitNotFound, Err: err}
+		return exitNotFound
 	}
-	return cli.StatusError{Status: exitNotStarted, Err: err}
+	return exitNotStarted
+}
+
+func notStarted(status int) outcome {
+	return outcome{Status: status, Reason: "the command did not start"}
 }
 
 // environment returns the variables with which the command can use the locks. Those of

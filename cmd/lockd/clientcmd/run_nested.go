@@ -230,19 +230,22 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 		return nil, errors.New("it holds only some of the locks; acquire the others in a run of their own")
 	}
 	var borrowed []func()
-	giveBack := func() error {
+	giveBack := func() {
 		for _, giveBack := range borrowed {
 			giveBack()
 		}
-		return nil
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, giveBack())
+			giveBack()
 		}
 	}()
 	whyEnding := func() string { return "the outer lockd run has lost the lock" }
-	held := &heldLocks{lease: lease, isBorrowed: true, whyEnding: whyEnding, release: giveBack}
+	held := &heldLocks{lease: lease, isBorrowed: true, whyEnding: whyEnding}
+	held.release = func(outcome) error {
+		giveBack()
+		return nil
+	}
 	for _, l := range inherited {
 		if err := o.checkBorrowable(l); err != nil {
 			return nil, err

@@ -1,0 +1,95 @@
+package clientcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/internal/supervisor"
+)
+
+// outcome is how the work under some locks has ended, for their history.
+type outcome = supervisor.Outcome
+
+// parseOutcome reads an exit status that a script has passed. The outcome is valid even if there is an error, because
+// a slip must neither keep the locks held nor pass for a success.
+func parseOutcome(text string) (outcome, error) {
+	status, err := strconv.Atoi(strings.TrimSpace(text))
+	if err != nil || status < 0 || status > math.MaxUint8 {
+		return outcome{Status: math.MaxUint8, Reason: "the exit status was not a number from 0 to 255"},
+			fmt.Errorf("the exit status %.20q is not a number from 0 to 255, so 255 is reported", text)
+	}
+	return outcome{Status: status}, nil
+}
+
+// afterLoss returns the outcome of work that has lost one of its locks. That is never a success.
+func afterLoss(o outcome) outcome {
+	if o.Status != 0 {
+		return o
+	}
+	return outcome{Status: supervisor.StatusExpired, Reason: "a lock was lost"}
+}
+
+// unlockWithOutcome releases l, whose locks have these names, and reports the outcome.
+func unlockWithOutcome(c *client.Client, l *client.Lock, names []string, o outcome) error {
+	if o.Status == 0 && hasLostALock(c, l, names) {
+		o = afterLoss(o)
+	}
+	return l.UnlockWithStatus(o.Status, o.Reason)
+}
+
+// lossCheckTimeout bounds the time by which hasLostALock delays a release.
+const lossCheckTimeout = time.Second
+
+// hasLostALock reports whether a lock of l is known to be lost. It asks the cluster about several locks: one of them
+// may have been taken away since the last keepalive, and the release would reveal that only after it has recorded a
+// success for the others.
+func hasLostALock(c *client.Client, l *client.Lock, names []string) bool {
+	remaining := l.Remaining()
+	if remaining <= 0 || len(names) == 1 {
+		return remaining <= 0
+	}
+	check := api.MultilockKeepaliveRequest{Lease: l.Lease()}
+	for i, token := range l.Tokens() {
+		name, _ := client.ParseName(names[i]) // it was checked
+		check.Locks = append(check.Locks, api.LockToken{LockName: name, Token: token})
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), min(lossCheckTimeout, remaining/4))
+	defer cancel()
+	err := c.Do(ctx, client.Request{Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: check}, nil)
+	return errors.Is(err, client.ErrLost) // after any other error, the client's own deadline still holds
+}
+
+// sendRelease sends a release with an outcome, unless that is nil. If that may be why it is refused, as by an older
+// node, it is sent again without the outcome. send must use the same key for both.
+func sendRelease(body api.ReleaseRequest, o *outcome, send func(api.ReleaseRequest) error) error {
+	if o == nil {
+		return send(body)
+	}
+	reported := body
+	reported.ExitStatus, reported.Reason = &o.Status, o.Reason
+	err := send(reported)
+	refusal, isRefused := errors.AsType[*client.Error](err)
+	if isRefused && (refusal.Status == http.StatusBadRequest || refusal.Code == "") { // no code: from a proxy
+		return send(body)
+	}
+	return err
+}
+
+// statusText is a flag that accepts any text, for parseOutcome.
+type statusText string
+
+func (s *statusText) String() string { return string(*s) }
+func (s *statusText) Type() string   { return "status" }
+
+func (s *statusText) Set(text string) error {
+	*s = statusText(text)
+	return nil
+}

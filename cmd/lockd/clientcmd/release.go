@@ -1,0 +1,149 @@
+package clientcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
+)
+
+// maxLockDelay is the greatest lock-delay of a release.
+const maxLockDelay = 24 * time.Hour
+
+// releaseCommand is lockd release: it ends the lease with all its locks.
+func releaseCommand(f *pflag.FlagSet) cli.RunFunc {
+	c := new(call)
+	c.bindFlags(f)
+	delay := f.Duration("lock-delay", 0, "keep the locks closed to others for this `time` after the release, up to 24h")
+	var status statusText
+	f.Var(&status, "exit-status",
+		"record this `status` of the work in the locks' history; 0: a success; anything but 0 to 255 counts as 255")
+	return c.withLease(func(ctx context.Context, secret string) error {
+		if *delay < 0 || *delay > maxLockDelay {
+			return cli.Usagef("--lock-delay %v is not from 0 to %v", *delay, maxLockDelay)
+		}
+		// A script's exit trap also runs after its own acquire was refused. The lease is then still the inherited one,
+		// and the job around the script would continue without its lock.
+		isInUse, err := isLeaseOfActiveRun(secret)
+		if err != nil {
+			return err
+		}
+		if isInUse {
+			cmdline.Warnf(c.Stderr,
+				"nothing was released: %s belongs to a lockd run, which releases it when its command exits",
+				leaseVariable)
+			return c.print(api.Revocation{Released: []api.GrantedLock{}}, func(io.Writer) {})
+		}
+		if c.Flags.Changed("exit-status") {
+			ended, err := parseOutcome(string(status))
+			if err != nil {
+				cmdline.Warnf(c.Stderr, "--exit-status: %v", err)
+			}
+			return c.releaseAndRevoke(ctx, secret, *delay, &ended)
+		}
+		if *delay > 0 {
+			return c.releaseAndRevoke(ctx, secret, *delay, nil)
+		}
+		text, err := c.revokeLease(ctx, secret, nil)
+		if err != nil {
+			return err
+		}
+		return c.print(text, func(io.Writer) {})
+	})
+}
+
+// releaseAndRevoke releases all locks of a lease with a lock-delay, an outcome or both, which a revocation cannot
+// carry. Then it ends the lease. Like any release, it needs no more than the secret. After a failure, the command can
+// be retried.
+func (c *call) releaseAndRevoke(ctx context.Context, secret string, delay time.Duration, ended *outcome) error {
+	released, releaseErr := c.releaseAll(ctx, secret, delay, ended)
+	// A revocation can succeed where a release fails, as when one of the locks' groups is down. It may lose the
+	// outcome, but not a lock-delay.
+	if releaseErr != nil && (delay > 0 || ctx.Err() != nil) {
+		return releaseErr
+	}
+	var rest api.Revocation
+	_, err := c.revokeLease(ctx, secret, &rest)
+	switch {
+	case err != nil && releaseErr != nil:
+		return releaseErr
+	case err != nil && !hasCode(err, api.LeaseNotFound): // a one-shot lease ends with its last lock
+		return err
+	case rest.Count() > 0 && delay > 0:
+		return fmt.Errorf("released %s without the lock-delay: the lease did not list them",
+			countedNoun(uint64(rest.Count()), "lock", "locks"))
+	case releaseErr != nil:
+		cmdline.Warnf(c.Stderr, "the locks are released, but their history may lack the exit status: %v", releaseErr)
+	}
+	count := released.Count() + rest.Count()
+	released.Released = append(released.Released, rest.Released...)
+	if count > len(released.Released) {
+		released.ReleasedCount = count
+	}
+	return c.print(released, func(io.Writer) {})
+}
+
+func (c *call) releaseAll(ctx context.Context, secret string, delay time.Duration, ended *outcome) (
+	api.Revocation, error,
+) {
+	body := api.ReleaseRequest{Lease: secret}
+	if delay > 0 {
+		body.LockDelay = delay.String()
+	}
+	released := api.Revocation{Released: []api.GrantedLock{}}
+	request := client.Request{Method: http.MethodPost, Path: "/v1/multilock/release", IdempotencyKey: rand.Text()}
+	err := sendRelease(body, ended, func(body api.ReleaseRequest) error {
+		request.Body = body
+		_, err := c.ask(ctx, request, &released)
+		return err
+	})
+	switch problem, isProblem := errors.AsType[*client.Error](err); {
+	case isProblem && problem.Status == http.StatusBadRequest && delay > 0:
+		// A node of v0.3.0 takes a lock-delay only for a single lock.
+		released.Released, err = c.releaseOneByOne(ctx, secret, delay)
+	case hasCode(err, api.NotHolder): // the lease has no locks
+		err = nil
+	}
+	return released, err
+}
+
+func hasCode(err error, code api.ProblemCode) bool {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	return isProblem && problem.Code == code
+}
+
+func (c *call) releaseOneByOne(ctx context.Context, secret string, delay time.Duration) ([]api.GrantedLock, error) {
+	// Unlike a release, reading the lease needs a caller. An anonymous one could see only a part of the locks.
+	if err := c.nodes.github.start(ctx, 0); err != nil {
+		return nil, err
+	}
+	var lease struct {
+		Locks []api.GrantedLock `json:"locks"`
+	}
+	id, _, _ := strings.Cut(secret, ".")
+	if err := c.read(ctx, "/v1/leases/"+url.PathEscape(id), &lease); err != nil {
+		return nil, err
+	}
+	for _, l := range lease.Locks {
+		release := client.Request{
+			Method: http.MethodPost, Lock: l.LockName, Path: "/release", IdempotencyKey: rand.Text(),
+			Body: api.ReleaseRequest{Lease: secret, Token: l.Token, LockDelay: delay.String()},
+		}
+		if _, err := c.ask(ctx, release, nil); err != nil {
+			return nil, fmt.Errorf("release %s/%s: %w", l.Namespace, l.Lock, err)
+		}
+	}
+	return append([]api.GrantedLock{}, lease.Locks...), nil
+}

@@ -1,0 +1,57 @@
+package supervisor
+
+import (
+	"fmt"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Outcome says whether a command has done its work. It is stricter than the exit status: a command can handle SIGTERM
+// and exit with 0, or leave its work to a process that is killed later.
+type Outcome struct {
+	Status int    // 0 only for a success
+	Reason string // "" only for a success
+}
+
+var expiredOutcome = Outcome{StatusExpired, "stopped because a lock was or might be lost"}
+
+// outcome returns the outcome of a run that is over. interrupt is the signal with which it was told to stop, or 0.
+func (r *run) outcome(interrupt syscall.Signal) Outcome {
+	status := r.exitStatus()
+	failure := func(signal syscall.Signal, reason string) Outcome {
+		if status == 0 {
+			return Outcome{StatusSignaled + int(signal), reason}
+		}
+		return Outcome{status, reason}
+	}
+	switch {
+	case r.isExpired:
+		return expiredOutcome
+	case r.isTimedOut:
+		return Outcome{status, "stopped after --max-time"}
+	case r.hasLostWatchdog:
+		return failure(syscall.SIGKILL, "stopped because lockd run was killed")
+	case interrupt != 0:
+		return failure(interrupt, "stopped by "+signalName(interrupt))
+	case r.status.Signaled():
+		return Outcome{status, "killed by " + signalName(r.status.Signal())}
+	case status != 0:
+		return Outcome{status, "the command failed"}
+	case r.hasStoppedHelpers:
+		return failure(syscall.SIGTERM, "left processes that had to be killed")
+	}
+	return Outcome{}
+}
+
+// Outcome returns the outcome of the command that the signal has prevented.
+func (e SignalError) Outcome() Outcome {
+	return Outcome{StatusSignaled + int(e.Signal), "stopped by " + signalName(e.Signal) + " before the command started"}
+}
+
+func signalName(s syscall.Signal) string {
+	if name := unix.SignalName(s); name != "" {
+		return name
+	}
+	return fmt.Sprintf("signal %d", s)
+}
