@@ -51,6 +51,7 @@ var verbCases = map[string]verbCase{
 	"release":   {verbs: everyVerb},
 	"locks":     {verbs: lockReaders},
 	"status":    {verbs: lockReaders, args: "$held"},
+	"history":   {verbs: lockReaders, args: "$held"},
 	"watch":     {verbs: lockReaders, args: "--past $held"},
 	"take":      {verbs: "force", args: "$held --reason stuck"},
 	"bench":     {verbs: "lock", args: "--clients 1 --duration 50ms --warmup 0s", scope: "bench-*"},

@@ -124,8 +124,8 @@ func TestNoCommandPrintsControlCharacters(t *testing.T) {
 
 	// These succeed or wait, and must show the text. The walk adds all other commands, and most errors.
 	showing := [][]string{
-		{"locks"}, {"leases"}, {"status", lock}, {"watch", "jobs", "--past"}, {"acquire", lock},
-		{"take", lock, "--reason", "test", "--now"}, {"cluster", "status"}, {"cluster", "groups"},
+		{"locks"}, {"leases"}, {"status", lock}, {"watch", "jobs/", "--past"}, {"acquire", lock},
+		{"take", lock, "--reason", "test", "--now"}, {"history", lock}, {"cluster", "status"}, {"cluster", "groups"},
 		{"access", "token", "ci", "read"}, {"access", "allow", "ci", "read"}, {"access", "can", "ci", "read", lock},
 		{"access", "list"},
 	}

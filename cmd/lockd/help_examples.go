@@ -67,8 +67,15 @@ lockd leases end --host host-3 --reason "host-3 has died" --yes`,
 # Who has waited longest, and for whom?
 lockd status
 lockd status jobs/report`,
+	"lockd history": `
+# What happened last night?
+lockd history jobs/nightly
+lockd history --output json jobs/nightly`,
 	"lockd watch": `
+# All locks of the namespace jobs.
 lockd watch jobs
+# The locks whose names start with nightly, such as that of "lockd run nightly".
+lockd watch default/nightly
 lockd watch --past --output json jobs/deploy-`,
 	"lockd take": `
 lockd take jobs/import --reason "the import hangs"

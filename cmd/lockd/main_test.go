@@ -131,6 +131,8 @@ func TestCompletion(t *testing.T) {
 		"serve --data":            "--data-dir",
 		"bench --workl":           "--workload",
 		"serve --data-dir x --":   "--name",
+		"hist":                    "history",
+		"history a --ou":          "--output",
 		"clu":                     "cluster",
 		"cluster rem":             "remove",
 		"cluster --ou":            "--output",

@@ -27,6 +27,9 @@ func Commands() []*cobra.Command {
 	take := cli.NewCommand("take NAME --reason TEXT [--now]", "take a lock away from its holders",
 		cobra.ExactArgs(1), takeCommand)
 	take.Long = takeHelp
+	history := cli.NewCommand("history [flags] NAME", "show who held a lock, and how each hold ended",
+		cobra.ExactArgs(1), historyCommand)
+	history.Long = historyHelp
 	bench := cli.NewCommand("bench [flags]", "benchmark a running cluster", cli.NoArgs, benchCommand)
 	bench.Long = benchHelp
 	return []*cobra.Command{
@@ -40,6 +43,7 @@ func Commands() []*cobra.Command {
 			cobra.MaximumNArgs(1), locksCommand),
 		cli.NewCommand("status [flags] [NAME]", "show the longest waits and deadlocks, or one lock and its queue",
 			cobra.MaximumNArgs(1), statusCommand),
+		history,
 		take,
 		cli.NewCommand("clear-rank NAME --reason TEXT", "make a lock forget its greatest --rank",
 			cobra.ExactArgs(1), clearRankCommand),

@@ -16,7 +16,10 @@ hide a refusal from set -e. With --held-exit 0, a refusal prints nothing and is 
 so the script must check that it got a lease.`
 
 const takeHelp = `Take a lock away from its holders. Other clients can acquire it once the former holder must have
-stopped, which is after its TTL, or immediately with --now.`
+stopped, which is after its TTL, or immediately with --now.
+
+This command stops no process. lockd run stops its job when it notices the loss, but nothing stops
+a holder that does not check, such as a script with curl.`
 
 const benchHelp = `Benchmark a running cluster. Depending on --workload, each client repeatedly:
 

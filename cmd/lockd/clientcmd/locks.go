@@ -226,7 +226,7 @@ func metadataText(metadata map[string]string) string {
 }
 
 // statusCommand is lockd status: it shows the longest waits and the deadlocks, or one lock with
-// its holders and its queue.
+// its holders, its queue and its last hold.
 func statusCommand(f *pflag.FlagSet) cli.RunFunc {
 	c := new(call)
 	limit := f.Int("limit", 20, "maximum `number` of waiters to show")
@@ -271,24 +271,36 @@ func (c *call) warnIfNamespace(ctx context.Context, name string) {
 	}
 }
 
-// showLock prints a lock with all its holders. The JSON also has the fields that api.LockState lacks.
+// showLock prints a lock with all its holders and its last hold. The JSON also has the fields that api.LockState lacks.
 func (c *call) showLock(ctx context.Context, name api.LockName) error {
 	var l api.LockState
 	text, err := c.ask(ctx, client.Request{Lock: name}, &l)
 	if err != nil {
 		return err
 	}
-	table := func(out io.Writer) { writeLock(out, &l) }
-	if l.HoldersNext == 0 {
-		return c.print(text, table)
-	}
 	later, err := c.readRemainingHolders(ctx, &l)
 	if err != nil {
 		return err
 	}
+	lastHold, lastHoldText, err := c.readLastHold(ctx, name)
+	if err != nil {
+		cmdline.Warnf(c.Stderr, "the last hold cannot be read: %v", err)
+	}
+	table := func(out io.Writer) {
+		writeLock(out, &l)
+		if lastHold != nil {
+			writeLastHold(out, lastHold)
+		}
+	}
+	if len(later) == 0 && lastHold == nil {
+		return c.print(text, table)
+	}
 	whole, err := joinHolderPages(append([]json.RawMessage{text}, later...))
 	if err != nil {
 		return err
+	}
+	if lastHold != nil {
+		whole["last_hold"] = lastHoldText
 	}
 	return c.print(whole, table)
 }
@@ -299,6 +311,13 @@ func joinHolderPages(pages []json.RawMessage) (map[string]any, error) {
 	if err := json.Unmarshal(pages[0], &first); err != nil {
 		return nil, err
 	}
+	whole := map[string]any{}
+	for name, value := range first {
+		whole[name] = value
+	}
+	if len(pages) == 1 {
+		return whole, nil
+	}
 	var holders []json.RawMessage
 	for _, text := range pages {
 		var page struct{ Holders []json.RawMessage }
@@ -306,10 +325,6 @@ func joinHolderPages(pages []json.RawMessage) (map[string]any, error) {
 			return nil, err
 		}
 		holders = append(holders, page.Holders...)
-	}
-	whole := map[string]any{}
-	for name, value := range first {
-		whole[name] = value
 	}
 	whole["holders"], whole["holders_count"] = holders, len(holders)
 	delete(whole, "holders_next")

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -42,8 +44,8 @@ func takeCommand(f *pflag.FlagSet) cli.RunFunc {
 
 func (c *takeCall) takeLock(ctx context.Context) error {
 	if c.reason == "" {
-		return cli.Usagef(`--reason is required, because this takes the lock away from its holders and stops their ` +
-			`work; to get a lock, use "lockd run" or "lockd acquire"`)
+		return cli.Usagef(`--reason is required, because this takes the lock away from its holders; ` +
+			`to get a lock, use "lockd run" or "lockd acquire"`)
 	}
 	name, err := client.ParseName(c.Args[0])
 	if err != nil {
@@ -109,8 +111,16 @@ func (c *takeCall) openLock(ctx context.Context, holders []api.Holder) error {
 func (c *takeCall) printTaken(h *api.Holder, lockDelay time.Duration) error {
 	taken := takenLock{LeaseID: h.LeaseID, Owner: h.Owner, Token: h.Token, LockDelay: lockDelay.String()}
 	return c.print(taken, func(out io.Writer) {
-		fmt.Fprintf(out, "taken from %q; %s\n", cli.SanitizeText(h.Owner), describeLockDelay(lockDelay))
+		fmt.Fprintf(out, "taken from %s; %s\n", describeHolder(h), describeLockDelay(lockDelay))
 	})
+}
+
+func describeHolder(h *api.Holder) string {
+	owner := cli.SanitizeText(h.Owner)
+	if strings.TrimSpace(owner) == "" {
+		return "the holder with token " + formatNumber(h.Token)
+	}
+	return strconv.Quote(owner)
 }
 
 // takenLock is the output for each holder that has lost the lock. It names no holder if the

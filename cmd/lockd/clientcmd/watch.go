@@ -25,6 +25,7 @@ import (
 type eventWatch struct {
 	call
 	path     string
+	greeting string // for standard error once the first stream is open; "" for none
 	lastID   string // after which the next stream resumes; "" until a stream has sent an id
 	hasBegun bool   // a stream was open, so a gap before the next one can hide events
 	printErr error  // after which there is nothing more to do
@@ -38,7 +39,10 @@ func watchCommand(f *pflag.FlagSet) cli.RunFunc {
 	w.bindFlags(f)
 	w.maxWait = endlessWait
 	return w.runnable(func(ctx context.Context) error {
-		namespace, prefix, _ := strings.Cut(w.Args[0], "/")
+		namespace, prefix, hasSlash := strings.Cut(w.Args[0], "/")
+		if !hasSlash { // other commands take a single word for a lock, so silence would suggest that this lock is idle
+			w.greeting = fmt.Sprintf("watching the namespace %q; a lock of that name is default/%[1]s", namespace)
+		}
 		w.path = "/v1/namespaces/" + url.PathEscape(namespace) + "/events?prefix=" + url.QueryEscape(prefix)
 		if *past {
 			w.lastID = "0"
@@ -93,6 +97,9 @@ func (w *eventWatch) readStream(ctx context.Context, node string) error {
 			return w.printErr
 		}
 	}
+	if !w.hasBegun && w.greeting != "" {
+		fmt.Fprintf(w.Stderr, "lockd watch: %s\n", cli.SanitizeText(w.greeting))
+	}
 	w.hasBegun = true
 	lines := bufio.NewScanner(resp.Body)
 	id, data := "", ""
@@ -129,7 +136,7 @@ func (w *eventWatch) printEvent(data string) error {
 		_, err := fmt.Fprintln(w.Stdout, "some events may be missing: the stream cannot continue where it stopped")
 		return err
 	}
-	line := fmt.Sprintf("%s  %-9s  %s/%s", e.At.Local().Format(time.DateTime), e.Type, e.Namespace, e.Lock)
+	line := fmt.Sprintf("%s  %-9s  %s/%s", formatLocalTime(e.At), e.Type, e.Namespace, e.Lock)
 	if e.Owner != "" {
 		line += "  " + e.Owner
 	}
@@ -139,7 +146,10 @@ func (w *eventWatch) printEvent(data string) error {
 	if slots := e.Slots.Items(); len(slots) > 0 {
 		line += "  slot " + slotsText(slots, e.Resources.Items())
 	}
-	if e.Reason != "" {
+	if e.ExitStatus != nil {
+		ended := api.Hold{End: e.Type, ExitStatus: e.ExitStatus, Reason: e.Reason}
+		line += "  (" + ended.DescribeEnd() + ")"
+	} else if e.Reason != "" {
 		line += "  (" + e.Reason + ")"
 	}
 	_, err := fmt.Fprintln(w.Stdout, cli.SanitizeText(line))

@@ -61,3 +61,20 @@ func TestWatchResumesOrSaysThatEventsAreMissing(t *testing.T) {
 		})
 	}
 }
+
+func TestWatchShowsTheReportOfARelease(t *testing.T) {
+	for fields, want := range map[string]string{
+		``:                                     "token 7\n",
+		`,"exit_status":0`:                     "token 7  (succeeded)\n",
+		`,"exit_status":3,"reason":"no\ndisk"`: "token 7  (failed with status 3: no disk)\n",
+		`,"reason":"nothing to do"`:            "token 7  (nothing to do)\n",
+	} {
+		var out strings.Builder
+		w := new(eventWatch)
+		w.Call = &cli.Call{Stdout: &out}
+		err := w.printEvent(`{"type":"released","token":7` + fields + `}`)
+		if err != nil || !strings.HasSuffix(out.String(), want) {
+			t.Errorf("%q, want the end %q; %v", &out, want, err)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package clientcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+)
+
+const historyHelp = `Show who held a lock, and how each hold ended, the newest first and in local time. NAME is
+NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the current holders;
+--output json has only the holds that have ended.
+
+    succeeded, failed  the holder reported an exit status with its release, as lockd run does
+    released           it reported none
+    expired            no renewal arrived in time
+    taken away         by lockd take or lockd leases end; you see by whom if you may force the lock
+
+A lock keeps up to 32 holds, and the time of its last success. A plain release, which has no exit
+status, reason or lock-delay, is not recorded within a hold's first second.`
+
+const (
+	holdHeadings   = "STARTED HELD OWNER TOKEN END"
+	unrecordedNote = "a plain release within its first second is not recorded"
+	// maxCurrentHolders keeps the holders of a shared lock from burying its history.
+	maxCurrentHolders = 10
+)
+
+var errNoHistory = errors.New("the cluster is too old to keep a history; upgrade all its nodes")
+
+// historyCommand is lockd history: it shows the last holds of a lock.
+func historyCommand(f *pflag.FlagSet) cli.RunFunc {
+	c := new(call)
+	c.bindFlags(f)
+	return c.runnable(func(ctx context.Context) error {
+		name, err := client.ParseName(c.Args[0])
+		if err != nil {
+			return cli.UsageError{Err: err}
+		}
+		// The holders are read first. Otherwise a hold that ends between the two reads would be in neither.
+		var l api.LockState
+		if c.output != "json" {
+			if _, err := c.ask(ctx, client.Request{Lock: name}, &l); err != nil {
+				return err
+			}
+		}
+		var history api.LockHistory
+		text, err := c.readHistory(ctx, name, &history)
+		if err != nil {
+			return err
+		}
+		if err := c.print(text, func(out io.Writer) { writeHistory(out, &l, &history, time.Now()) }); err != nil {
+			return err
+		}
+		c.warnIfNamespace(ctx, c.Args[0])
+		return nil
+	})
+}
+
+// readHistory is ask for the history of a lock. It returns errNoHistory if the node lacks the route.
+func (c *call) readHistory(ctx context.Context, name api.LockName, to *api.LockHistory) (json.RawMessage, error) {
+	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, to)
+	if problem, ok := errors.AsType[*client.Error](err); ok && problem.Code == "not_found" {
+		return nil, errNoHistory // an unknown lock has an empty history instead
+	}
+	return text, err
+}
+
+// readLastHold returns the newest hold of a lock's history with its JSON, or nil if the cluster has recorded none.
+func (c *call) readLastHold(ctx context.Context, name api.LockName) (*api.Hold, json.RawMessage, error) {
+	var history api.LockHistory
+	text, err := c.readHistory(ctx, name, &history)
+	if errors.Is(err, errNoHistory) {
+		return nil, nil, nil
+	}
+	if err != nil || len(history.Holds) == 0 {
+		return nil, nil, err
+	}
+	var raw struct{ Holds []json.RawMessage }
+	if err := json.Unmarshal(text, &raw); err != nil {
+		return nil, nil, err
+	}
+	return &history.Holds[0], raw.Holds[0], nil
+}
+
+// writeHistory writes the current holders of a lock and its past holds as one table, and then what the table lacks.
+func writeHistory(out io.Writer, l *api.LockState, history *api.LockHistory, now time.Time) {
+	var rows [][]string
+	shownHolders := l.Holders[:min(len(l.Holders), maxCurrentHolders)]
+	for _, holder := range slices.Backward(shownHolders) {
+		hasEnded := slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.Token == holder.Token })
+		if hasEnded {
+			continue
+		}
+		soFar := api.Hold{
+			Token: holder.Token, Owner: holder.Owner, AcquiredAt: holder.AcquiredAt, EndedAt: api.Time{Time: now},
+		}
+		rows = append(rows, holdRow(&soFar, "still held"))
+	}
+	for _, h := range history.Holds {
+		rows = append(rows, holdRow(&h, h.DescribeEnd()))
+	}
+	if len(rows) == 0 {
+		fmt.Fprintf(out, "%s has no recorded holds\n", cli.SanitizeText(l.Namespace+"/"+l.Lock))
+	} else {
+		writeTable(out, holdHeadings, rows)
+		fmt.Fprintln(out)
+	}
+	if more := l.HoldersCount - len(shownHolders); more > 0 {
+		fmt.Fprintf(out, "\"lockd status NAME\" shows %s\n",
+			countedNoun(uint64(more), "more current holder", "more current holders"))
+	}
+	listsSuccess := slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.Succeeded() })
+	if !history.LastSuccessAt.IsZero() && !listsSuccess {
+		fmt.Fprintf(out, "last success: %s\n", formatLocalTime(history.LastSuccessAt))
+	}
+	fmt.Fprintln(out, unrecordedNote)
+}
+
+func writeLastHold(out io.Writer, h *api.Hold) {
+	fmt.Fprintf(out, "\nlast hold (%s):\n", unrecordedNote)
+	writeTable(out, holdHeadings, [][]string{holdRow(h, h.DescribeEnd())})
+}
+
+func holdRow(h *api.Hold, end string) []string {
+	return []string{formatLocalTime(h.AcquiredAt), formatHeld(h.Duration()), h.Owner, formatNumber(h.Token), end}
+}
+
+func formatLocalTime(t api.Time) string { return t.Local().Format(time.DateTime) }
+
+// formatHeld returns the length of a hold in at most two units, such as 350ms, 4m12s or 2h0m.
+func formatHeld(d time.Duration) string {
+	if d < time.Second {
+		return d.Round(time.Millisecond).String()
+	}
+	if d = d.Round(time.Second); d < time.Hour {
+		return d.String()
+	}
+	return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
+}

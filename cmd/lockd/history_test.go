@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"testing"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/client/lockdtest"
+	"lockd/cmd/lockd/cli"
+)
+
+func TestHistoryExplainsEachHold(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	run := func(command string) string {
+		t.Helper()
+		status, stdout, stderr := lockd(t, append(strings.Fields(command), "--addr", node.Addr())...)
+		if status != cli.ExitOK || stderr != "" {
+			t.Fatalf("lockd %s: status %d: %s", command, status, stderr)
+		}
+		return stdout
+	}
+	post := func(action string, body, response any) {
+		t.Helper()
+		r := client.Request{Method: http.MethodPost, Path: "/v1/namespaces/jobs/locks/nightly/" + action, Body: body}
+		if err := patientClient(node).Do(t.Context(), r, response); err != nil {
+			t.Fatal(err)
+		}
+	}
+	acquire := func(owner string) (grant api.Grant) {
+		post("acquire", map[string]string{"ttl": "1h", "owner": owner}, &grant)
+		return grant
+	}
+	wantText(t, "an unknown lock", run("history jobs/nightly"), "jobs/nightly has no recorded holds", "first second")
+
+	post("release", map[string]any{"lease": acquire("ann").Lease, "exit_status": 3, "reason": "no disk"}, nil)
+	unnamed := acquire("")
+	wantText(t, "take", run("take jobs/nightly --now --reason hangs"),
+		fmt.Sprintf("taken from the holder with token %d;", unnamed.Token))
+	acquire("bob")
+
+	for command, want := range map[string]string{
+		"history jobs/nightly": `^STARTED .*\n.* bob .* still held\n.* - .* taken away: hangs\n` +
+			`.* ann .* failed with status 3: no disk\n\n.*first second.*\n$`,
+		"status jobs/nightly": `\nbob .*\n\nlast hold .*first second.*\nSTARTED .*\n.* taken away: hangs\n$`,
+	} {
+		if got := run(command); !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("lockd %s prints\n%s", command, got)
+		}
+	}
+	var history api.LockHistory
+	if err := json.Unmarshal([]byte(run("history jobs/nightly --output json")), &history); err != nil {
+		t.Fatal(err)
+	}
+	if len(history.Holds) != 2 || history.Holds[0].Token != unnamed.Token || history.Holds[1].Reason != "no disk" {
+		t.Errorf("the history is %+v", history)
+	}
+}
+
+func TestHistoryAtAnOldNode(t *testing.T) {
+	t.Parallel()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/history") {
+			http.Error(w, `{"status":404,"code":"not_found"}`, http.StatusNotFound)
+			return
+		}
+		fmt.Fprint(w, `{"namespace":"jobs","lock":"a","last_token":7}`)
+	}))
+	defer node.Close()
+	status, stdout, stderr := lockd(t, "history", "jobs/a", "--addr", node.URL)
+	if status != cli.ExitFailed || stdout != "" || !strings.Contains(stderr, "the cluster is too old") {
+		t.Errorf("history: status %d, %s%s", status, stdout, stderr)
+	}
+	status, stdout, stderr = lockd(t, "status", "jobs/a", "--addr", node.URL)
+	if status != cli.ExitOK || stdout != "jobs/a: free, last token 7\n" || stderr != "" {
+		t.Errorf("status: status %d, %s%s", status, stdout, stderr)
+	}
+}
+
+func TestWatchSaysThatAPlainNameIsANamespace(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	node.Take("default/nightly")
+	for name, want := range map[string]string{
+		"nightly":         `lockd watch: watching the namespace "nightly"; a lock of that name is default/nightly` + "\n",
+		"default/nightly": "",
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
+		var stderr strings.Builder
+		args := []string{"watch", "--past", "--addr", node.Addr(), name}
+		cli.Run(ctx, program(), args, cancelOnWrite{io.Discard, cancel}, cancelOnWrite{&stderr, cancel})
+		cancel()
+		if stderr.String() != want {
+			t.Errorf("%s: %q, want %q", name, &stderr, want)
+		}
+	}
+}
