@@ -68,12 +68,15 @@ func TestCutListsSayOfHowMany(t *testing.T) {
 	}
 }
 
-func TestButtonsThatStopAJobSaySo(t *testing.T) {
+// The safe button waits until the holder must have stopped. The other one can promise nothing of the kind.
+func TestOnlyTheSafeButtonSaysThatItStopsAJob(t *testing.T) {
 	f := newLeaseREST(t)
 	for _, f.lock.Mode = range []api.Mode{api.Exclusive, api.Permit} {
 		for _, path := range []string{lockPage, "/ui/leases/a1", hostPage} {
-			buttons := regexp.MustCompile(`<button class="danger[^<]*`).FindAllString(pageAt(t, f, path), -1)
-			if len(buttons) != 2 || strings.Count(strings.Join(buttons, ""), "stop the") != 2 {
+			html := pageAt(t, f, path)
+			mustContain(t, html, "Nothing stops a holder that does not check")
+			buttons := regexp.MustCompile(`<button class="danger[^<]*`).FindAllString(html, -1)
+			if len(buttons) != 2 || !strings.Contains(buttons[0], "stop the") || strings.Contains(buttons[1], "stop") {
 				t.Errorf("%s has the buttons %q", path, buttons)
 			}
 		}

@@ -14,10 +14,11 @@ import (
 	"lockd/api"
 )
 
-// lockContent is one lock with its holders, its queue and its last events.
+// lockContent is one lock with its holders, its queue, its history and its last events.
 type lockContent struct {
 	api.LockState
 	Holders []holder
+	History historyPanel
 	Events  []event // newest first; all that were found
 	Notice  *notice // the result of a request to take the lock away
 }
@@ -51,6 +52,15 @@ var eventsInWords = map[string]string{
 
 // InWords returns the type of the event as a part of a sentence.
 func (e *event) InWords() string { return cmp.Or(eventsInWords[e.Type], e.Type) }
+
+// Detail returns how the work has ended, if a release has reported that, or else the event's reason.
+func (e *event) Detail() string {
+	if e.ExitStatus == nil {
+		return e.Reason
+	}
+	ended := api.Hold{End: e.Type, ExitStatus: e.ExitStatus, Reason: e.Reason}
+	return ended.DescribeEnd()
+}
 
 const (
 	// readLeases is the number of holders whose leases are read, one after the other.
@@ -87,6 +97,7 @@ func (p *pages) renderLock(w http.ResponseWriter, r *http.Request, status int, r
 		}
 		content.Holders = append(content.Holders, h)
 	}
+	content.History = rest.readHistoryPanel(name)
 	content.Events, _ = rest.lastEvents(&content.LockState) // without them, the page still has the lock, and the notice
 	shown := &page{Title: visibleText(name.Lock), Path: lockPath(name), News: content.news(), Content: &content}
 	p.render(w, r, status, "lock.html", shown)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,6 +30,8 @@ type locksContent struct {
 	HeldInCluster int64
 	// IsIncomplete: there can be further locks that match, and no link leads to them.
 	IsIncomplete bool
+	// Named is set if the search text is the name of a lock that Locks lacks. Its page may still have events.
+	Named *api.LockName
 
 	Leases     []*foundLease
 	MoreLeases string // the link that continues the search for owners, "" if it is complete
@@ -61,6 +64,10 @@ func (p *pages) showLocks(w http.ResponseWriter, r *http.Request) {
 	if err := content.search(p.callerFor(r), query); err != nil {
 		p.renderProblem(w, r, err)
 		return
+	}
+	isFirstPage := query.Get("after") == "" && !query.Has("in") && !content.OnlyLeases
+	if isFirstPage && content.Show == "" {
+		content.addNamedLock(p.callerFor(r))
 	}
 	if content.IsCut() {
 		if activity, _ := p.callerFor(r).readActivity(); activity != nil { // the page is of use without the total
@@ -95,6 +102,30 @@ func (c *locksContent) search(rest restCaller, query url.Values) error {
 		return err
 	}
 	return c.addLeases(rest, "", leasesAboveLocks)
+}
+
+// addNamedLock adds the lock whose name is the search text, if it has a history. No list has a free lock. As on the
+// command line, a name without a namespace is in "default".
+func (c *locksContent) addNamedLock(rest restCaller) {
+	name := api.LockName{Namespace: "default", Lock: c.Search}
+	if namespace, lock, hasNamespace := strings.Cut(c.Search, "/"); hasNamespace {
+		name = api.LockName{Namespace: namespace, Lock: lock}
+	}
+	isListed := slices.ContainsFunc(c.Locks, func(l api.LockState) bool { return l.LockName == name })
+	if isListed || name.Namespace == "" || name.Lock == "" || name.Lock == "." || name.Lock == ".." {
+		return
+	}
+	history, err := rest.readHistory(name)
+	if isUnusableNamespace(err) {
+		return
+	}
+	// After any other failure, the search keeps its results and links to the lock's page, which shows the failure.
+	var l api.LockState
+	if err != nil || len(history.Holds) == 0 || rest.get(name.Path(), nil, &l) != nil {
+		c.Named = &name
+		return
+	}
+	c.Locks = slices.Insert(c.Locks, 0, l)
 }
 
 // isUnusableNamespace reports whether a list was refused because its namespace is malformed or not the visitor's.

@@ -110,7 +110,8 @@ func parsePages() map[string]*template.Template {
 		"sentence": asSentence, "group": groupName, "count": countedNoun,
 		"leaseSign": lastSignOfLease, "hostOf": hostleases.HostOf, "hostPath": hostPath,
 	}
-	layout := template.Must(template.New("layout.html").Funcs(functions).ParseFS(pageFiles, "pages/layout.html", "pages/parts.html"))
+	layout := template.Must(template.New("layout.html").Funcs(functions).
+		ParseFS(pageFiles, "pages/layout.html", "pages/parts.html", "pages/history.html"))
 	templates := make(map[string]*template.Template)
 	for _, name := range []string{
 		"now.html", "locks.html", "lock.html", "lease.html", "host.html",

@@ -23,6 +23,8 @@ type fakeREST struct {
 	hasMoreWaits bool
 	cluster      api.Cluster
 	activity     api.Activity
+	history      api.LockHistory // of lock
+	historyError *api.Problem
 	refusal      *api.Problem // the answer to all requests, nil for none
 	requests     []*http.Request
 	forced       []api.ForceReleaseRequest
@@ -57,6 +59,13 @@ func (f *fakeREST) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		f.write(w, map[string][]api.LockState{"locks": {f.lock}})
 	case strings.HasSuffix(path, "/events"):
 		f.writeEvents(w, r)
+	case strings.HasSuffix(path, "/history") && f.historyError != nil:
+		w.WriteHeader(f.historyError.Status)
+		f.write(w, f.historyError)
+	case path == f.lock.LockName.Path()+"/history":
+		f.write(w, f.history)
+	case strings.HasSuffix(path, "/history"):
+		f.write(w, api.LockHistory{})
 	case path == f.lock.LockName.Path():
 		f.write(w, f.lock)
 	case path == f.lock.LockName.Path()+"/clear-rank":
