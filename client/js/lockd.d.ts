@@ -136,6 +136,14 @@ export interface Lock {
    * `AbortSignal.any` derives from this one does not read the clock.
    */
   readonly signal: AbortSignal;
+  /**
+   * Sets how the work has ended, for the lock's history. The release sends it, also after a callback. The last call
+   * before the release counts.
+   * @param exitStatus 0 for success. Anything but an integer from 0 to 255 becomes 255, also the null of a child
+   * process that a signal has killed. undefined reports no status.
+   * @param reason A short text, or an error, which everybody who may read the lock sees.
+   */
+  report(exitStatus: number | null | undefined, reason?: unknown): void;
 }
 
 /** A lock from `acquire`. `await using` releases it at the end of its scope. */

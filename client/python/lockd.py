@@ -801,6 +801,14 @@ class Lock:
         """Raise LockLost if others may have the lock."""
         self._grant.check()
 
+    def report(self, exit_status: "int | None" = None, reason: object = None) -> None:
+        """Set how the work has ended, for the lock's history. The release sends it, also at the end of a block.
+
+        exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
+        or an exception, which everybody who may read the lock sees. The last call before the release counts.
+        """
+        getattr(self._local, "grant", self._grant).report(exit_status, reason)
+
     def release(self):
         """Release the lock. A second call does nothing, even if another thread has entered since.
 
@@ -2800,28 +2808,59 @@ class _Withdrawal(_Job):
 
 # ---- release.py: Releases a grant.
 
+# A node cuts a reason much shorter, but only after it has removed secrets, which it must see whole.
+_MAX_REASON_LENGTH = 1024
+
+
 class _Release(_Job):
     """Sends the requests of one release. Its outcome is None, or an exception: a LockLost if there is one."""
 
     def __init__(
-        self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]"
+        self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]",
+        report: "dict | None" = None,
     ) -> None:
         super().__init__(engine, on_done)
         self.messages = messages
         self.timeout = timeout
+        self.report = report or {}  # see _report_members
         self.answers = []
 
     def start(self) -> None:
         for message in self.messages:
-            self.start_part(message.key, _Call(self.engine, message, self.timeout, self.guarded(self.handle_answer)))
+            self.send(message, self.report)
 
-    def handle_answer(self, answer: "dict | Exception") -> None:
+    def send(self, message: _Message, report: dict) -> None:
+        on_done = self.guarded(functools.partial(self.handle_answer, message, report))
+        whole = message._replace(body=dict(message.body, **report))
+        self.start_part(message.key, _Call(self.engine, whole, self.timeout, on_done))
+
+    def handle_answer(self, message: _Message, report: dict, answer: "dict | Exception") -> None:
+        is_refused = isinstance(answer, LockdError) and _is_served(answer) and not isinstance(answer, LockLost)
+        if is_refused and report:
+            # An older node refuses any report, and a proxy may refuse its text. The key stays, because another node
+            # may have carried out an earlier copy.
+            self.send(message, {})
+            return
         # The release of several locks succeeds if any of them was still held.
         is_partial = isinstance(answer, dict) and answer.get("not_held")
         self.answers.append(LockLost("one of the locks was taken away") if is_partial else answer)
         if len(self.answers) == len(self.messages):
             errors = [answer for answer in self.answers if isinstance(answer, Exception)]
             self.finish(max(errors, key=lambda error: isinstance(error, LockLost), default=None))
+
+
+def _report_members(exit_status: object, reason: object) -> dict:
+    """Return what a report adds to a release. Bad values are repaired: an exception could skip the release."""
+    members = {}
+    if exit_status is not None:
+        is_integer = isinstance(exit_status, numbers.Integral) and not isinstance(exit_status, bool)
+        members["exit_status"] = int(exit_status) if is_integer and 0 <= exit_status <= 255 else 255
+    if reason is not None:
+        text = reason.decode(errors="replace") if isinstance(reason, (bytes, bytearray)) else str(reason)
+        text = re.sub(r"[\ud800-\udfff]", "\ufffd", text.strip()[:_MAX_REASON_LENGTH])
+        if text:
+            members["reason"] = text
+    return members
 
 
 def _release_messages(
@@ -3049,6 +3088,7 @@ class _Grant:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._report = {}  # for the release
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
@@ -3077,6 +3117,10 @@ class _Grant:
         """Raise LockLost if others may have the lock."""
         if self.lost:
             raise LockLost("%s: %s" % (self._description, self._end_reason))
+
+    def report(self, exit_status: "int | None", reason: object) -> None:
+        """See Lock.report."""
+        self._report = _report_members(exit_status, reason)
 
     def release(self):
         """See Lock.release."""
@@ -3122,7 +3166,7 @@ class _Grant:
             return
         engine = self._client._current_engine()
         messages = _release_messages(self._want.names, self.tokens, self._lease, self._hold_until - now)
-        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done)
+        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done, self._report)
         try:
             engine.loop.submit(release.guarded(release.start))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads

@@ -171,6 +171,9 @@ class Lock:
     def wait_lost(self, timeout: float | None = ...) -> bool:
         ...
 
+    def report(self, exit_status: int | None = ..., reason: object = ...) -> None:
+        ...
+
     def release(self) -> None:
         ...
 
@@ -265,6 +268,9 @@ class _Grant:
         ...
 
     def check(self) -> None:
+        ...
+
+    def report(self, exit_status: int | None, reason: object) -> None:
         ...
 
     def begin_release(self, on_done: Callable[[Exception | None], object]) -> None:

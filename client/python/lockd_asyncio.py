@@ -36,7 +36,7 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_enter_block"):
+if not hasattr(lockd, "_report_members"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
@@ -293,6 +293,10 @@ class Lock:
     def check(self) -> None:
         """Raise LockLost if others may have the lock."""
         self._lock.check()
+
+    def report(self, exit_status: int | None = None, reason: object = None) -> None:
+        """Set how the work has ended, which the release sends to the lock's history. See lockd.Lock.report."""
+        self._lock.report(exit_status, reason)
 
 
 class HeldLock(Lock):

@@ -5,6 +5,7 @@ const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
 const { LockLostError } = require("./errors");
 const { FailureLog } = require("./failure");
+const { reportMembers } = require("./report");
 
 /** @typedef {import("./options").LockName} LockName */
 /** @typedef {{waited_ms?: number, expires_in_ms?: number}} Validity */
@@ -61,6 +62,8 @@ class Grant {
     this.failures = new FailureLog();
     /** @type {LockLostError | null} */
     this.lost = null;
+    /** @type {import("./report").Report | null} For the release. */
+    this.report = null;
     /** Whether there is nothing left to release. */
     this.isLeaseGone = false;
     /** Whether the callback has settled. From then on, the deadline no longer matters. */
@@ -169,9 +172,12 @@ class Grant {
     const tokens = Object.freeze(this.locks.map(({ token }) => token));
     const slots = Object.freeze(this.slots);
     const resources = Object.freeze(this.resources);
+    const report = (/** @type {unknown} */ exitStatus, /** @type {unknown} */ reason) => {
+      this.report = reportMembers(exitStatus, reason);
+    };
     const lock = {
       name: names[0], names, mode: this.want.mode, token: tokens[0], tokens,
-      slot: slots[0], slots, resource: resources[0], resources, ...methods,
+      slot: slots[0], slots, resource: resources[0], resources, report, ...methods,
     };
     grants.set(lock, this);
     return /** @type {import("../lockd").Lock} */ (Object.freeze(Object.defineProperty(lock, "signal", SIGNAL)));

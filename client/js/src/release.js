@@ -20,7 +20,7 @@ function release(transport, grant) {
   if (grant.isLeaseGone) {
     return Promise.resolve(null);
   }
-  const sends = buildRequests(grant).map((request) => send(transport, grant, request));
+  const sends = buildRequests(grant).map((request) => send(transport, grant, request, grant.report));
   return sends.length === 1 ? sends[0] : Promise.all(sends).then((problems) => problems.find(Boolean) || null);
 }
 
@@ -45,18 +45,22 @@ function buildRequests({ lease, locks, holdUntil }) {
  * @param {import("./transport").Transport} transport
  * @param {import("./grant").Grant} grant
  * @param {import("./transport").Request} request
+ * @param {import("./report").Report | null} report
  * @returns {Promise<import("./errors").LockdError | null>}
  */
-async function send(transport, grant, request) {
+async function send(transport, grant, request, report) {
   const action = `release ${grant.want.names.join(", ")}`;
   const timeoutMs = Math.min(Math.max(grant.deadline - now(), MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
-  const outcome = await sendWithin(transport, request, timeoutMs);
+  const whole = report ? { ...request, body: { ...request.body, ...report } } : request;
+  const outcome = await sendWithin(transport, whole, timeoutMs);
   if (outcome instanceof FailureLog) {
     return outcome.toError(action);
   }
   const { failure, body } = outcome;
   if (failure && !failure.isEnded) {
-    return failure.toError(action);
+    // An older node refuses any report, and a proxy may refuse its text. The key stays, because another node may have
+    // carried out an earlier copy.
+    return report ? send(transport, grant, request, null) : failure.toError(action);
   }
   const wasEnded = failure !== null || (Array.isArray(body.not_held) && body.not_held.length > 0);
   // After the deadline, the lease may simply have expired while the release was being retried.

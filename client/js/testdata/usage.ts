@@ -14,6 +14,7 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   const successor: string = new SupersededError([resource, slots].join()).supersededBy.owner;
   await client.request(successor, { supersede: true }, () => {});
   await (await client.acquire("a/b", { holdMs: 1000, owner: "me", ttlMs: 5000 }))[Symbol.asyncDispose]();
+  await client.request("a/b", (lock) => lock.report(1, error));
   for await (const state of client.watch("a/b", { signal })) {
     state.holders[0].metadata?.address.trim();
   }
@@ -28,6 +29,8 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   await client.request("a/b", { mode: "read" }, () => {});
   // @ts-expect-error: a pool is an array
   await client.request("a/b", { pool: "x,y" }, () => {});
+  // @ts-expect-error: the status comes first
+  await client.request("a/b", (lock) => lock.report("it has failed"));
   // @ts-expect-error: the result is a number
   const text: string = await client.request("a/b", (lock) => lock.token);
 }

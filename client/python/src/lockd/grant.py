@@ -9,7 +9,7 @@ from typing import Callable
 
 from .clock import _clock
 from .errors import LockdError, LockLost
-from .release import _Release, _release_messages
+from .release import _Release, _release_messages, _report_members
 from .responses import _tokens_of, _valid_until
 from .settings import _RELEASE_TIMEOUT
 from .threads import _is_io_thread, _start_thread
@@ -35,6 +35,7 @@ class _Grant:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
+        self._report = {}  # for the release
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
@@ -63,6 +64,10 @@ class _Grant:
         """Raise LockLost if others may have the lock."""
         if self.lost:
             raise LockLost("%s: %s" % (self._description, self._end_reason))
+
+    def report(self, exit_status: "int | None", reason: object) -> None:
+        """See Lock.report."""
+        self._report = _report_members(exit_status, reason)
 
     def release(self):
         """See Lock.release."""
@@ -108,7 +113,7 @@ class _Grant:
             return
         engine = self._client._current_engine()
         messages = _release_messages(self._want.names, self.tokens, self._lease, self._hold_until - now)
-        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done)
+        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done, self._report)
         try:
             engine.loop.submit(release.guarded(release.start))
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads

@@ -139,6 +139,14 @@ class Lock:
         """Raise LockLost if others may have the lock."""
         self._grant.check()
 
+    def report(self, exit_status: "int | None" = None, reason: object = None) -> None:
+        """Set how the work has ended, for the lock's history. The release sends it, also at the end of a block.
+
+        exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
+        or an exception, which everybody who may read the lock sees. The last call before the release counts.
+        """
+        getattr(self._local, "grant", self._grant).report(exit_status, reason)
+
     def release(self):
         """Release the lock. A second call does nothing, even if another thread has entered since.
 

@@ -2,40 +2,74 @@
 
 from __future__ import annotations
 
+import functools
+import numbers
+import re
 import uuid
 from typing import TYPE_CHECKING, Any, Callable
 
 from .call import _Call
-from .errors import LockLost
+from .errors import LockdError, LockLost
 from .job import _Job
 from .messages import _Message, _fits_in_path, _format_duration, _route
+from .retry import _is_served
 
 if TYPE_CHECKING:
     from .engine import _Engine
+
+# A node cuts a reason much shorter, but only after it has removed secrets, which it must see whole.
+_MAX_REASON_LENGTH = 1024
 
 
 class _Release(_Job):
     """Sends the requests of one release. Its outcome is None, or an exception: a LockLost if there is one."""
 
     def __init__(
-        self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]"
+        self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]",
+        report: "dict | None" = None,
     ) -> None:
         super().__init__(engine, on_done)
         self.messages = messages
         self.timeout = timeout
+        self.report = report or {}  # see _report_members
         self.answers = []
 
     def start(self) -> None:
         for message in self.messages:
-            self.start_part(message.key, _Call(self.engine, message, self.timeout, self.guarded(self.handle_answer)))
+            self.send(message, self.report)
 
-    def handle_answer(self, answer: "dict | Exception") -> None:
+    def send(self, message: _Message, report: dict) -> None:
+        on_done = self.guarded(functools.partial(self.handle_answer, message, report))
+        whole = message._replace(body=dict(message.body, **report))
+        self.start_part(message.key, _Call(self.engine, whole, self.timeout, on_done))
+
+    def handle_answer(self, message: _Message, report: dict, answer: "dict | Exception") -> None:
+        is_refused = isinstance(answer, LockdError) and _is_served(answer) and not isinstance(answer, LockLost)
+        if is_refused and report:
+            # An older node refuses any report, and a proxy may refuse its text. The key stays, because another node
+            # may have carried out an earlier copy.
+            self.send(message, {})
+            return
         # The release of several locks succeeds if any of them was still held.
         is_partial = isinstance(answer, dict) and answer.get("not_held")
         self.answers.append(LockLost("one of the locks was taken away") if is_partial else answer)
         if len(self.answers) == len(self.messages):
             errors = [answer for answer in self.answers if isinstance(answer, Exception)]
             self.finish(max(errors, key=lambda error: isinstance(error, LockLost), default=None))
+
+
+def _report_members(exit_status: object, reason: object) -> dict:
+    """Return what a report adds to a release. Bad values are repaired: an exception could skip the release."""
+    members = {}
+    if exit_status is not None:
+        is_integer = isinstance(exit_status, numbers.Integral) and not isinstance(exit_status, bool)
+        members["exit_status"] = int(exit_status) if is_integer and 0 <= exit_status <= 255 else 255
+    if reason is not None:
+        text = reason.decode(errors="replace") if isinstance(reason, (bytes, bytearray)) else str(reason)
+        text = re.sub(r"[\ud800-\udfff]", "\ufffd", text.strip()[:_MAX_REASON_LENGTH])
+        if text:
+            members["reason"] = text
+    return members
 
 
 def _release_messages(
