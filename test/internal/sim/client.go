@@ -184,7 +184,8 @@ var errRefused = errors.New("connection refused")
 func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave time.Duration, by string) requestOutcome {
 	endCall := c.sim.noteOpenCall(cmd)
 	defer endCall()
-	return c.sendRequest(at, wait, leave, func(n *simulatedNode, answer func(requestOutcome)) func() {
+	noteOutcome := c.sim.pastHolds.noteSend(cmd, c.sim.now)
+	outcome := c.sendRequest(at, wait, leave, func(n *simulatedNode, answer func(requestOutcome)) func() {
 		began := c.sim.now
 		e, result, err := n.clusterCore.NewCommand(cmd)
 		c.sim.reference.noteRound(cmd)
@@ -224,6 +225,8 @@ func (c *simulatedClient) sendCommand(at int, cmd *leasepb.Command, wait, leave 
 			}
 		}
 	})
+	noteOutcome(outcome)
+	return outcome
 }
 
 // runClientRequest runs a leader request for a client. It answers with an error if err is set, or

@@ -33,6 +33,10 @@ func (c *simulatedClient) Send(r *users.Request) {
 		o = c.readAndCheckLock(at, op)
 	case history.KindList:
 		o = c.listLocks(at, op.Namespace)
+	case history.KindRelease:
+		cmd := newCommand(r)
+		cmd.Ending = s.drawReport()
+		o = c.sendCommand(at, cmd, 0, 0, string(op.Kind))
 	default:
 		o = c.sendCommand(at, newCommand(r), 0, 0, string(op.Kind))
 	}

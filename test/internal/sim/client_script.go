@@ -81,6 +81,7 @@ func (c *simulatedClient) usePacedLock() {
 	case 0: // the client vanishes
 		return
 	case 1:
+		cmd.Ending = s.drawReport()
 		cmd.Op = &leasepb.Command_Release{Release: &leasepb.Release{
 			Lease: id[:], Locks: []*leasepb.ReleaseRef{{Namespace: want.Namespace, Lock: want.Lock, Token: token}}, LockDelayMs: delay,
 		}}

@@ -13,7 +13,8 @@
 // must make progress, and an end at which all clients stop and no lease, lock or request
 // may be left. The reference model applies every committed entry once, to a state of its
 // own. Replicas, answers and reads are compared with it. Apart from that, raftSafety checks
-// the safety properties of the Raft paper against what the disks hold.
+// the safety properties of the Raft paper against what the disks hold, and pastHolds compares
+// the histories of locks with what the clients have sent and were told.
 //
 // The package is for tests only. Run simulates one cluster at a time, because the raft
 // library draws its election timeouts from a package variable.

@@ -536,14 +536,14 @@ func (w *referenceModel) expectWithinSecond(effect string, k grantKey, done func
 }
 
 // checkGroupsEmpty returns an error if a data group still stores more than idempotency
-// keys, the records of lanes, and ranks.
+// keys, the records of lanes, ranks and histories.
 func (w *referenceModel) checkGroupsEmpty() error {
 	for id := range w.groupRecords {
 		if id == routing.SystemGroup || w.topology.Group(id) == nil { // checkRemovedGroup has checked a removed one
 			continue
 		}
 		st := w.groupRecords[id].fullState.Stats()
-		st.IdempotencyKeys, st.KeyBytes, st.Bytes, st.Lanes, st.LaneBytes = 0, 0, 0, 0, 0
+		st.IdempotencyKeys, st.KeyBytes, st.Bytes, st.Lanes, st.LaneBytes, st.HistoryBytes = 0, 0, 0, 0, 0, 0
 		if st != w.statsOfRanks(w.groupRecords[id].fullState) {
 			return fmt.Errorf("group %d is not empty: %+v", id, st)
 		}

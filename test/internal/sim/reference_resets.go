@@ -33,6 +33,7 @@ func (w *referenceModel) noteReset(id consensus.GroupID) {
 	maps.DeleteFunc(w.runningTimers, func(_ lease.TimerID, tm runningTimer) bool { return tm.group == r })
 	w.forgetDecisions(id)
 	w.loseRanks(lost)
+	w.sim.loseHistories()
 	for name, l := range w.lockHistories {
 		if lost.OwnsHash(lease.HashNamespace(name.namespace)) {
 			w.forgetLock(l)

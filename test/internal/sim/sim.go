@@ -73,6 +73,7 @@ type Sim struct {
 	nodes          []*simulatedNode
 	network        simulatedNetwork
 	reference      *referenceModel
+	pastHolds      pastHolds
 	clients        []*simulatedClient
 	world          *users.World
 	runningScripts int // threads of clients that have not ended
@@ -142,6 +143,7 @@ func Run(cfg Config) (r *Report, err error) {
 	s.drainClients()
 	s.checkQuiet()
 	s.checkFencedStores()
+	s.checkHistories()
 	return r, err
 }
 
@@ -151,6 +153,8 @@ func newSimulation(cfg Config) *Sim {
 		cfg: cfg, rng: rand.New(source), randomSource: source, historyDigest: xxhash.New(), eventCounts: make(history.Counts),
 		world:  &users.World{Namespaces: namespaces, Pause: 400 * time.Millisecond, History: &history.OperationLog{}},
 		faults: activeFaults{refusesProposalsUntil: make(map[consensus.GroupID]time.Duration)},
+
+		pastHolds: newPastHolds(),
 	}
 }
 
@@ -182,6 +186,7 @@ func (s *Sim) buildCluster() {
 	}
 	s.reference = newReferenceModel(s)
 	s.scheduleAfter(timerCheckInterval, s.reference.checkAllTimers)
+	s.scheduleAfter(holdCheckInterval, s.checkHistoriesRegularly)
 	s.network = simulatedNetwork{sim: s, links: make(map[[2]*simulatedNode]*networkLink)}
 	var founders []routing.Member
 	for i := range s.cfg.NodeCount {

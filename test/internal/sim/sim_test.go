@@ -68,6 +68,8 @@ var exercised = []string{
 	"grants with slots", "grants with resources", "slots granted beside a lock-delay",
 	"superseded waits", "successors ahead of other waiters", "superseding requests queued again",
 	"outranked requests",
+	"reports checked", "reports of retried releases", "past holds restored",
+	"past holds: EVENT_RELEASED", "past holds: EVENT_EXPIRED", "past holds: EVENT_FORCED",
 	"early rounds: committed", "early rounds: continued", "early rounds: aborted", "early rounds: with a key",
 	"early rounds: of a repeated request", "early rounds: withdrawn", "early rounds: during a move",
 	"early rounds: during a backup", "early rounds: late duplicates of Prepares", "early rounds: omitted Finishes",
