@@ -47,6 +47,9 @@ var wrongClients = []wrongClient{
 	{"ignores-forced", replaceInResponses(`"forced":true`, `"forced":false`), "wait-ended-by-operator", "queued again"},
 	{"no-hold", removeFromRequests(`,"lock_delay":"[^"]*"`), "hold", "a second replica"},
 	{"no-tokens", removeFromRequests(`,"token":\d+`), "release-names-tokens", "names no token"},
+	{"no-report", removeFromRequests(`,"exit_status":\d+`), "report", "the history of"},
+	{"fallback-drops-hold", removeFromRequests(`,"lock_delay":"[^"]*"`), "report-at-older-node", "is closed for 0 ms"},
+	{"fallback-with-new-key", changeKeys, "report-at-older-node", "has not sent the release with the key"},
 	{"secret-in-url", moveSecretToPath, "hold-after-crash", "a secret into a URL"},
 }
 

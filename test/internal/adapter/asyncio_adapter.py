@@ -77,6 +77,8 @@ class Adapter:
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
             emit(call, "lost")
+        elif "exit_status" in command:
+            lock.report(command["exit_status"], command.get("reason"))
         await lock.release()
 
     async def _hold(self, command: dict[str, Any], ops: asyncio.Queue[str]) -> None:
@@ -89,6 +91,8 @@ class Adapter:
             except asyncio.CancelledError:
                 emit(call, "lost")
                 raise
+            if "exit_status" in command:
+                lock.report(command["exit_status"], command.get("reason"))
 
 
 if __name__ == "__main__":

@@ -9,7 +9,8 @@ const { Client, LockHeldError, LockLostError, SupersededError } = require("../..
 /** @typedef {{wait_ms?: number, limit?: number, pool?: string[], permits?: number, supersede?: boolean}} Terms */
 /** @typedef {{owner?: string, ttl_ms?: number, hold_ms?: number, metadata?: Record<string, string>}} LeaseTerms */
 /** @typedef {{id: number, op: string, locks: string[], any?: boolean, bare?: boolean, brief?: boolean}} Call */
-/** @typedef {Call & Terms & LeaseTerms} Command */
+/** @typedef {{exit_status?: number, reason?: string}} Report */
+/** @typedef {Call & Terms & LeaseTerms & Report} Command */
 
 /**
  * What check, release and cancel do, for each acquire that is not done.
@@ -56,6 +57,8 @@ async function hold(command) {
     });
     if (isLost) {
       emit(id, "lost");
+    } else if (command.exit_status !== undefined) {
+      lock.report(command.exit_status, command.reason);
     }
   };
   if (command.bare) {

@@ -51,6 +51,9 @@ type Command struct {
 	// Metadata is shown with the lock of an acquire or a leader. OpWatch lasts until a holder has it.
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	HoldMillis int64             `json:"hold_ms,omitempty"`
+	// ExitStatus, if set, makes the client report it with the release of an acquire. Libraries also report Reason.
+	ExitStatus *int   `json:"exit_status,omitempty"`
+	Reason     string `json:"reason,omitempty"`
 	// IsBare holds the locks of an acquire outside a block or callback.
 	IsBare bool `json:"bare,omitempty"`
 	// IsBrief makes the function of OpLead return immediately. Otherwise it runs until the client is closed.

@@ -82,23 +82,26 @@ class Adapter:
         try:
             if command.get("bare"):
                 lock = self._lock_for(command)
-                self._work(call, lock)
+                self._work(command, lock)
                 lock.release()
             else:
                 with self._lock_for(command) as lock:
-                    self._work(call, lock)
+                    self._work(command, lock)
         finally:
             del self._ops[call]
             if call == self._main_call:
                 self._main_call = None
 
-    def _work(self, call: int, lock: lockd.Lock) -> None:
+    def _work(self, command: dict[str, Any], lock: lockd.Lock) -> None:
+        call = command["id"]
         self._last_lock = lock
         emit(call, "granted", tokens=lock.tokens, slots=lock.slots, resources=lock.resources)
         while (op := self._ops[call].get()) == "check":
             emit(call, "checked", held=not lock.lost)
         if op == "lost":
             emit(call, "lost")
+        elif "exit_status" in command:
+            lock.report(command["exit_status"], command.get("reason"))
 
     def _lock_for(self, command: dict[str, Any]) -> lockd.Lock:
         if command.get("reuse") and self._last_lock:

@@ -38,6 +38,9 @@ func (b *clientBackend) acquire(ctx context.Context, command adapter.Command, op
 			emit(adapter.Event{ID: command.ID, Type: adapter.EventLost})
 			return resultOf(l.Unlock())
 		case op := <-ops:
+			if op == adapter.OpRelease && command.ExitStatus != nil {
+				return resultOf(l.UnlockWithStatus(*command.ExitStatus, command.Reason))
+			}
 			if op == adapter.OpRelease {
 				return resultOf(l.Unlock())
 			}

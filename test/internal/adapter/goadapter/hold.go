@@ -54,7 +54,7 @@ func (b holdBackend) acquire(ctx context.Context, command adapter.Command, ops <
 	if err := cmd.Start(); err != nil {
 		return failure(err)
 	}
-	last, err := converse(ctx, command.ID, ops, stdin, stdout)
+	last, err := converse(ctx, command, ops, stdin, stdout)
 	_ = stdin.Close() // it may be closed already
 	exitErr := cmd.Wait()
 	ending, isKnown := holdEndings[last.Event]
@@ -69,9 +69,9 @@ func (b holdBackend) acquire(ctx context.Context, command adapter.Command, ops <
 
 // converse follows the rule in the help of lockd hold, and returns the last line.
 func converse(
-	ctx context.Context, id int, ops <-chan adapter.Op, stdin io.WriteCloser, stdout io.Reader,
+	ctx context.Context, command adapter.Command, ops <-chan adapter.Op, stdin io.WriteCloser, stdout io.Reader,
 ) (holdLine, error) {
-	lines := make(chan holdLine)
+	id, lines := command.ID, make(chan holdLine)
 	var readErr error
 	go func() {
 		defer close(lines)
@@ -99,6 +99,8 @@ func converse(
 			if op == adapter.OpCheck {
 				askedAt = time.Now()
 				_, _ = io.WriteString(stdin, "\n")
+			} else if command.ExitStatus != nil {
+				_, _ = fmt.Fprintln(stdin, "lockd:release", *command.ExitStatus)
 			} else {
 				_ = stdin.Close()
 			}

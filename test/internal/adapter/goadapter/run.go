@@ -16,7 +16,7 @@ import (
 )
 
 // job is the command under the lock. It believes that it holds the lock until it gets SIGTERM, and writes its own
-// events. Its argument is the ID of the call. Resources must need no escaping in JSON.
+// events. Its arguments are the ID of the call and its exit status. Resources must need no escaping in JSON.
 const job = `
 id=$1
 emit() { echo "{\"id\":$id,$1}"; }
@@ -24,6 +24,7 @@ trap 'emit "\"event\":\"lost\""; exit 1' TERM
 resources=${LOCKD_RESOURCE:+\"$(echo "$LOCKD_RESOURCE" | sed 's/,/","/g')\"}
 emit "\"event\":\"granted\",\"tokens\":[$LOCKD_FENCING_TOKEN],\"slots\":[$LOCKD_SLOT],\"resources\":[$resources]"
 while read -r _; do emit '"event":"checked","held":true'; done
+exit "$2"
 `
 
 // runBackend starts lockd run for each acquire. SIGTERM cancels a wait, and closing sends it to every run.
@@ -33,7 +34,11 @@ func (b runBackend) acquire(ctx context.Context, command adapter.Command, ops <-
 	ctx, end := b.begin(ctx)
 	defer end()
 
-	args := append(b.arguments("run", command), "--", "sh", "-c", job, "sh", fmt.Sprint(command.ID))
+	status := 0
+	if command.ExitStatus != nil {
+		status = *command.ExitStatus
+	}
+	args := append(b.arguments("run", command), "--", "sh", "-c", job, "sh", fmt.Sprint(command.ID), fmt.Sprint(status))
 	cmd := exec.CommandContext(ctx, b.binary, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	var stderr strings.Builder
@@ -50,7 +55,11 @@ func (b runBackend) acquire(ctx context.Context, command adapter.Command, ops <-
 		return failure(err)
 	}
 	go forwardChecks(ctx, ops, stdin)
-	if err := errors.Join(forwardEvents(stdout), cmd.Wait()); err != nil {
+	eventsErr, exitErr := forwardEvents(stdout), cmd.Wait()
+	if status != 0 && cmd.ProcessState.ExitCode() == status {
+		exitErr = nil
+	}
+	if err := errors.Join(eventsErr, exitErr); err != nil {
 		result := failure(fmt.Errorf("%w: %s", err, &stderr))
 		switch cmd.ProcessState.ExitCode() {
 		case exitHeld:

@@ -1,0 +1,179 @@
+//go:build conformance
+
+package conformance
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/test/internal/adapter"
+)
+
+// reportingAcquires returns an acquire for each way in which a client may release: one lock or several, and with the
+// rest of a minimum hold or without. They have different locks and statuses.
+func (s *scene) reportingAcquires() (commands []adapter.Command) {
+	for i, status := range []int{0, 1, 3, 255} {
+		locks := []string{fmt.Sprint(s.lock, i)}
+		if i%2 == 1 {
+			locks = append(locks, fmt.Sprint(s.namespace, "-b/a/b", i))
+		}
+		command := adapter.Acquire(adapter.Forever, locks...)
+		command.ExitStatus = &status
+		if i >= 2 {
+			command.HoldMillis = longTTL.Milliseconds()
+		}
+		commands = append(commands, command)
+	}
+	return commands
+}
+
+// A report reaches the history of each lock once, also if only a retry arrives.
+func report(s *scene) {
+	c := s.startClient(longTTL)
+	for _, command := range s.reportingAcquires() {
+		s.injectInTurn("release", dropRequest, dropResponse)
+		tokens := s.acquireAndRelease(c, command)
+		for i, lock := range command.Locks {
+			s.requireReport(lock, tokens[i], command.ExitStatus)
+		}
+	}
+}
+
+// A library reports only when told, also outside a block. It repairs a report that a node would refuse.
+func reportOfLibrary(s *scene) {
+	c, command := s.startClient(longTTL), adapter.Acquire(adapter.Forever, s.lock)
+	command.ExitStatus, command.Reason, command.IsBare = new(2), `le "dépôt" & co: 100%`, true
+	if h := s.requireReport(s.lock, s.acquireAndRelease(c, command)[0], new(2)); h.Reason != command.Reason {
+		s.t.Fatalf("the history has the reason %q, want %q", h.Reason, command.Reason)
+	}
+
+	command = adapter.Acquire(adapter.Forever, s.other)
+	command.ExitStatus, command.Reason = new(-9), strings.Repeat("<é>", 100_000)
+	h := s.requireReport(s.other, s.acquireAndRelease(c, command)[0], new(255))
+	if !strings.HasPrefix(h.Reason, "<é>") {
+		s.t.Fatalf("the history has the reason %q, want the beginning of the long one", h.Reason)
+	}
+
+	command = adapter.Acquire(adapter.Forever, s.namespace+"/untold")
+	command.HoldMillis = longTTL.Milliseconds() // a brief hold without a lock-delay is not recorded
+	s.requireReport(command.Locks[0], s.acquireAndRelease(c, command)[0], nil)
+}
+
+// A node that refuses a report gets the release without it, under the same key and with the same lock-delay.
+func reportAtOlderNode(s *scene) {
+	c := s.startClient(longTTL)
+	for _, command := range s.reportingAcquires() {
+		var refusedKeys sync.Map // true until the key has come without a report
+		s.proxy.inject(func(r request, forward handler) (response, error) {
+			key := r.header.Get("Idempotency-Key")
+			if reportFieldOf(r) == "" {
+				refusedKeys.Store(key, false)
+			} else {
+				refusedKeys.LoadOrStore(key, true)
+			}
+			return refuseReports(r, forward)
+		})
+		s.acquireAndRelease(c, command)
+		for key, isAbandoned := range refusedKeys.Range {
+			if isAbandoned == true {
+				s.t.Fatalf("the client has not sent the release with the key %q again", key)
+			}
+		}
+	}
+}
+
+// During an upgrade, a new node can carry out a release whose retry reaches an older one. That is no lost lock.
+func reportDuringUpgrade(s *scene) {
+	c := s.startClient(longTTL)
+	for _, command := range s.reportingAcquires() {
+		var sentKeys sync.Map
+		s.proxy.inject(func(r request, forward handler) (response, error) {
+			if _, isRetry := sentKeys.LoadOrStore(r.header.Get("Idempotency-Key"), true); r.is("release") && !isRetry {
+				return dropResponse(r, forward)
+			}
+			return refuseReports(r, forward)
+		})
+		tokens := s.acquireAndRelease(c, command)
+		for i, lock := range command.Locks {
+			s.requireReport(lock, tokens[i], command.ExitStatus)
+		}
+	}
+}
+
+// reportFieldOf returns a member or parameter of a release that v0.5.0 does not know, or "".
+func reportFieldOf(r request) string {
+	if !r.is("release") {
+		return ""
+	}
+	for _, name := range []string{"exit_status", "reason"} {
+		if r.url.Query().Has(name) || bytes.Contains(r.body, []byte(`"`+name+`":`)) {
+			return name
+		}
+	}
+	if r.url.Query().Has("lock_delay") {
+		return "lock_delay"
+	}
+	return ""
+}
+
+// refuseReports responds like a node of v0.5.0.
+func refuseReports(r request, forward handler) (response, error) {
+	field, detail := reportFieldOf(r), "is not a member of this request"
+	if field == "" {
+		return forward(r)
+	}
+	if r.url.Query().Has(field) {
+		detail = "is not a query parameter of this route"
+	}
+	const format = `{"status":400,"code":"invalid_request","field":%q,"detail":%q}`
+	problem := fmt.Appendf(nil, format, field, field+" "+detail)
+	return response{http.StatusBadRequest, http.Header{"Content-Type": {"application/problem+json"}}, problem}, nil
+}
+
+// acquireAndRelease returns the tokens of a grant that the client has released, with the rest of any minimum hold.
+func (s *scene) acquireAndRelease(c *adapter.Process, command adapter.Command) []uint64 {
+	s.t.Helper()
+	call := c.Begin(command)
+	s.requireGrant(call, command.Locks...)
+	var tokens []uint64
+	for _, lock := range command.Locks {
+		tokens = append(tokens, s.state(lock).LastToken)
+	}
+	s.release(call, command.Locks...)
+	for _, lock := range command.Locks {
+		if left := s.state(lock).ClosedForMillis; left < command.HoldMillis/2 {
+			s.t.Fatalf("%s is closed for %d ms, want the rest of %d", lock, left, command.HoldMillis)
+		}
+	}
+	return tokens
+}
+
+// requireReport returns the only hold in a lock's history, which must be the client's, with this status or none.
+func (s *scene) requireReport(lock string, token uint64, status *int) api.Hold {
+	s.t.Helper()
+	var history api.LockHistory
+	s.cluster.do(s.t, client.Request{Method: http.MethodGet, Path: s.path(lock) + "/history"}, &history)
+	if len(history.Holds) != 1 {
+		s.t.Fatalf("the history of %s lacks the report, or has it twice: %+v", lock, history.Holds)
+	}
+	h := history.Holds[0]
+	if h.Token != token || h.Owner != clientOwner || h.End != api.HoldReleased {
+		s.t.Fatalf("the history of %s has %+v, want the client's release of token %d", lock, h, token)
+	}
+	if got, want := describeStatus(h.ExitStatus), describeStatus(status); got != want {
+		s.t.Fatalf("the history of %s has %s, want %s", lock, got, want)
+	}
+	return h
+}
+
+func describeStatus(status *int) string {
+	if status == nil {
+		return "no status"
+	}
+	return fmt.Sprint("the status ", *status)
+}
