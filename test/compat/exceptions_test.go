@@ -44,6 +44,11 @@ var exceptions = []exception{
 		reason: "Wrong result: these releases dropped or refused a holder's new owner. It is stored now.",
 	},
 	{
+		subject: "flags", releases: []string{"v0.1.0", "v0.2.0", "4852690", "v0.3.0", "v0.4.0", "v0.5.0"},
+		differences: []string{"lockd * --snapshot-after default: 64MiB -> 4MiB"},
+		reason:      "The flag works as before. Its old default made a restart replay up to 256 MiB for a few locks.",
+	},
+	{
 		subject: "flags", releases: []string{"v0.2.0", "4852690"},
 		differences: []string{"lockd restore --grace default: 1h0m0s -> removed"},
 		reason:      "Wrong result: the default ended the secrets of restored leases, which v0.1.0 kept working.",
