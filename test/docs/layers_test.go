@@ -28,8 +28,8 @@ var layers = [][]string{
 		"internal/literal", "internal/misconfig", "internal/pki", "internal/source", "internal/supervisor", "lease",
 	},
 	{
-		"docs", "internal/formats", "internal/holding", "internal/links", "internal/listener/handshake",
-		"internal/overload", "internal/printable", "internal/redact",
+		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
+		"internal/listener/handshake", "internal/lockhistory", "internal/overload", "internal/printable", "internal/redact",
 	},
 }
 
