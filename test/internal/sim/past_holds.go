@@ -120,7 +120,8 @@ func (p *pastHolds) noteAcquire(a *leasepb.Acquire) (noteOutcome func(requestOut
 				p.of(lockName{g.Namespace, g.Lock}).toldOwners[g.Token] = g.Owner
 			}
 		case history.OutcomeRefused, history.OutcomeBlocked, history.OutcomeRejected, history.OutcomeNotDone,
-			history.OutcomeSuperseded, history.OutcomeLeaseGone:
+			history.OutcomeSuperseded:
+			// OutcomeLeaseGone is no refusal: the lease can end between the grant and the response.
 			for _, w := range wanted {
 				w.possibleGrants--
 			}
