@@ -29,14 +29,18 @@ var bodies = []struct {
 	{"acquire", func() any { return new(acquireRequest) }, maxBodyBytes, []string{
 		"lease", "ttl", "owner", "wait", "metadata", "mode", "permits", "limit", "resize", "supersede", "slots", "pool",
 	}},
-	{"release", func() any { return new(releaseRequest) }, maxBodyBytes, []string{"lease", "token", "lock_delay"}},
+	{"release", func() any { return new(releaseRequest) }, maxBodyBytes, []string{
+		"lease", "token", "lock_delay", "exit_status", "reason",
+	}},
 	{"verify", func() any { return new(verifyRequest) }, maxBodyBytes, []string{"token"}},
 	{"force-release", func() any { return new(forceReleaseRequest) }, maxBodyBytes, []string{"reason", "token", "lock_delay"}},
 	{"lease", func() any { return new(createLeaseRequest) }, maxBodyBytes, []string{"namespace", "owner", "ttl", "lock_delay", "metadata"}},
 	{"keepalive", func() any { return new(changeTTLRequest) }, maxBodyBytes, []string{"ttl"}},
 	{"batch keepalive", func() any { return new(keepaliveRequest) }, maxLongBodyBytes, []string{"leases"}},
 	{"multi-lock acquire", func() any { return new(multilockAcquireRequest) }, maxLongBodyBytes, []string{"locks", "lease", "ttl", "owner", "wait", "metadata"}},
-	{"multi-lock release", func() any { return new(multilockReleaseRequest) }, maxLongBodyBytes, []string{"locks", "lease"}},
+	{"multi-lock release", func() any { return new(multilockReleaseRequest) }, maxLongBodyBytes, []string{
+		"locks", "lease", "lock_delay", "exit_status", "reason",
+	}},
 	{"none", func() any { return new(noBody) }, maxBodyBytes, nil},
 }
 
@@ -76,6 +80,9 @@ func FuzzBody(f *testing.F) {
 		var members map[string]any
 		if err := json.Unmarshal(body, &members); err != nil {
 			t.Errorf("%s: accepted %q: %v", b.name, body, err)
+		}
+		if r, hasReport := req.(reporter); hasReport && members["reason"] != nil {
+			members["reason"] = r.ending().GetReason() // it is repaired, and not refused
 		}
 		for name, value := range members {
 			_, isBool := value.(bool)

@@ -211,7 +211,7 @@ var examples = map[string]example{
 	"POST /v1/leases/revoke": {
 		"/v1/leases/revoke", `{"lease":"` + fakeLeaseSecret + `"}`, []int{404, 422, 429, 500, 503, 504},
 	},
-	"GET " + lockPathPattern + "/history": {path: "/v1/namespaces/jobs/locks/nightly/history"},
+	"GET " + lockPathPattern + "/history": {"/v1/namespaces/jobs/locks/nightly/history", "", []int{500, 503}},
 	"POST " + lockPathPattern + "/clear-rank": {
 		"/v1/namespaces/jobs/locks/nightly/clear-rank", `{"reason":"reset"}`, []int{422, 429, 500, 503, 504},
 	},

@@ -75,7 +75,7 @@ type applyScratch struct {
 	releasedEntries []*lockEntry           // released by the command
 	remoteReleases  []remoteLeaseNamespace // remote leases that may have lost locks
 	touchedRecords  int
-	recordedHolds   int // in the history
+	recordedHolds   int  // in the history
 	hasNoBudget     bool // for steps of moves and for restores
 	// droppedResult is the memory of a result that is dropped, and so need not list grants and released locks.
 	droppedResult leasepb.Result

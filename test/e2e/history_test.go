@@ -58,7 +58,7 @@ func TestFourNightsAreExplained(t *testing.T) {
 	want := regexp.MustCompile(`taken +\d+ +taken away.*: the export hangs\n` +
 		`.*lonely +\d+ +expired\n` +
 		`.*hanging +\d+ +failed with status 123: stopped after --max-time\n` +
-		`.*failing +\d+ +failed with status 3\n`)
+		`.*failing +\d+ +failed with status 3: the command failed\n`)
 	for _, n := range c.Nodes {
 		if got := lockd(t, "history", "--addr", n.URL, "jobs/nightly"); !want.MatchString(got) {
 			t.Errorf("at %s:\n%s", n.Name, got)
