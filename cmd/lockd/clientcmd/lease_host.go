@@ -46,7 +46,7 @@ func (c *leasesCall) endHostLeases(ctx context.Context) error {
 	if c.dryRun {
 		c.WarnUnused("--dry-run ends nothing", "yes")
 	} else if c.reason == "" {
-		return cli.Usagef("--reason is required, because this takes the locks away from the host and stops its work; " +
+		return cli.Usagef("--reason is required, because this takes the locks away from the host; " +
 			"--dry-run only lists them")
 	}
 	cluster := leaseRoutes{ctx, &c.call}
