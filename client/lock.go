@@ -161,6 +161,9 @@ func (l *Lock) release(now time.Duration, o releaseOptions) error {
 	}
 	// The lease may have grants whose tokens the Lock does not know, such as a lost lock that was acquired again to
 	// publish a value. It is never used again, so a late copy of this release does no harm.
+	if errors.Is(err, ErrLost) && o.report.isSuccess() {
+		o.report = report{} // the caller claimed it without knowing of the loss
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), now+timeout-l.client.clock())
 	defer cancel()
 	if restErr := l.client.releaseRest(ctx, l.names, l.lease, o); !errors.Is(restErr, ErrLost) {

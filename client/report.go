@@ -39,6 +39,8 @@ func newReport(status int, reason string) report {
 
 func (r report) isSet() bool { return r.ExitStatus != nil }
 
+func (r report) isSuccess() bool { return r.isSet() && *r.ExitStatus == 0 }
+
 // sendRelease sends a release, and sends it again without its report if that may be why it was refused. The key stays
 // the same, because a newer node may have carried out the first request before an older one refused its retry.
 func (c *Client) sendRelease(ctx context.Context, r Request, body releaseBody, answer any) error {

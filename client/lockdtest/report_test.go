@@ -1,6 +1,7 @@
 package lockdtest_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -50,5 +51,33 @@ func TestReportReachesTheHistory(t *testing.T) {
 				t.Errorf("%v has %d, %q; want %d, %q", name, *got.ExitStatus, got.Reason, tt.wantStatus, tt.wantReason)
 			}
 		}
+	}
+}
+
+func TestNoSuccessIsReportedAfterALoss(t *testing.T) {
+	t.Parallel()
+	c := patientClient(lockdtest.Start(t))
+	l, err := c.Lock(t.Context(), client.Exclusive("jobs/taken"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	taken, added := api.LockName{Namespace: "jobs", Lock: "taken"}, api.LockName{Namespace: "jobs", Lock: "added"}
+	for _, r := range []client.Request{
+		{Method: "POST", Lock: added, Path: "/acquire", Body: api.AcquireOptions{Lease: l.Lease()}},
+		{Method: "POST", Lock: taken, Path: "/force-release", Body: map[string]string{"reason": "it hangs"}},
+	} {
+		if err := c.Do(t.Context(), r, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := l.UnlockWithStatus(0, ""); !errors.Is(err, client.ErrLost) {
+		t.Fatalf("got %v, want the loss", err)
+	}
+	var history api.LockHistory
+	if err := c.Do(t.Context(), client.Request{Lock: added, Path: "/history"}, &history); err != nil {
+		t.Fatal(err)
+	}
+	if !history.LastSuccessAt.IsZero() {
+		t.Errorf("the other lock has the holds %+v", history.Holds)
 	}
 }

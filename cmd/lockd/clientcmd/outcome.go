@@ -39,32 +39,45 @@ func afterLoss(o outcome) outcome {
 
 // unlockWithOutcome releases l, whose locks have these names, and reports the outcome.
 func unlockWithOutcome(c *client.Client, l *client.Lock, names []string, o outcome) error {
-	if o.Status == 0 && hasLostALock(c, l, names) {
-		o = afterLoss(o)
+	if o.Status == 0 {
+		o = outcomeOfCheck(checkLocks(c, l, names))
 	}
 	return l.UnlockWithStatus(o.Status, o.Reason)
 }
 
-// lossCheckTimeout bounds the time by which hasLostALock delays a release.
-const lossCheckTimeout = time.Second
+// outcomeOfCheck returns the outcome of work that has ended well, given the result of checkLocks.
+func outcomeOfCheck(err error) outcome {
+	if errors.Is(err, client.ErrLost) {
+		return afterLoss(outcome{})
+	}
+	if err != nil {
+		return outcome{Status: supervisor.StatusExpired, Reason: "ended well, but a lock may have been lost"}
+	}
+	return outcome{}
+}
 
-// hasLostALock reports whether a lock of l is known to be lost. It asks the cluster about several locks: one of them
-// may have been taken away since the last keepalive, and the release would reveal that only after it has recorded a
-// success for the others.
-func hasLostALock(c *client.Client, l *client.Lock, names []string) bool {
+// lossCheckTimeout bounds the time by which checkLocks delays a release. It outlasts an election.
+const lossCheckTimeout = 5 * time.Second
+
+// checkLocks returns nil if l still has all its locks, and client.ErrLost if it certainly does not. It asks the cluster
+// about several locks: one of them may have been taken away since the last keepalive, and the release would reveal that
+// only after it has recorded a success for the others.
+func checkLocks(c *client.Client, l *client.Lock, names []string) error {
 	remaining := l.Remaining()
-	if remaining <= 0 || len(names) == 1 {
-		return remaining <= 0
+	if remaining <= 0 {
+		return client.ErrLost
+	}
+	if len(names) == 1 {
+		return nil
 	}
 	check := api.MultilockKeepaliveRequest{Lease: l.Lease()}
 	for i, token := range l.Tokens() {
 		name, _ := client.ParseName(names[i]) // it was checked
 		check.Locks = append(check.Locks, api.LockToken{LockName: name, Token: token})
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), min(lossCheckTimeout, remaining/4))
+	ctx, cancel := context.WithTimeout(context.Background(), min(lossCheckTimeout, remaining/2))
 	defer cancel()
-	err := c.Do(ctx, client.Request{Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: check}, nil)
-	return errors.Is(err, client.ErrLost) // after any other error, the client's own deadline still holds
+	return c.Do(ctx, client.Request{Method: http.MethodPost, Path: "/v1/multilock/keepalive", Body: check}, nil)
 }
 
 // sendRelease sends a release with an outcome, unless that is nil. If that may be why it is refused, as by an older
