@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"lockd/internal/access"
+	"lockd/internal/redact"
 	"lockd/lease/leasepb"
 )
 
@@ -29,7 +30,7 @@ func (s *Server) getHistory(x *requestContext, r *http.Request) error {
 			a.writeUint64("exit_status", uint64(*h.ExitStatus))
 		}
 		if h.Reason != "" {
-			a.writeString("reason", h.Reason)
+			a.writeString("reason", redact.Secrets(h.Reason)) // that of a forced release is stored as it came
 		}
 		if h.ForcedBy != "" && seesForcers {
 			a.writeString("forced_by", h.ForcedBy)

@@ -173,9 +173,11 @@ func TestOnlyCallersThatMayForceSeeWhoDid(t *testing.T) {
 			if forcesLease {
 				path = "/v1/leases/" + secret[:leaseIDLength]
 			}
-			f.call("POST", path+"/force-release", `{"reason":"it hangs"}`, bearer(ops)...).wantStatus(http.StatusOK)
+			reason := "it hangs: " + secret
+			f.call("POST", path+"/force-release", `{"reason":"`+reason+`"}`, bearer(ops)...).wantStatus(http.StatusOK)
 			for token, want := range map[string]string{ops: "ops", reader: ""} {
-				if h := f.history(nightlyPath, bearer(token)...).Holds[0]; h.ForcedBy != want || h.Reason != "it hangs" {
+				h := f.history(nightlyPath, bearer(token)...).Holds[0]
+				if h.ForcedBy != want || !strings.HasPrefix(h.Reason, "it hangs") || strings.Contains(h.Reason, secret) {
 					t.Errorf("got %+v, want it forced by %q", h, want)
 				}
 			}
