@@ -236,3 +236,28 @@ func testReleaseOfSeveralThatAreNotHeld(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// A release of all locks is divided by group, and with a key it runs in steps.
+func TestReportTravelsInEveryPart(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		n := startNodes(t, 1)[0]
+		namespaces, hash := inGroups(t, n), make([]byte, len(lease.KeyHash{}))
+		for lock, key := range map[string]*leasepb.IdempotencyKey{"parts": nil, "steps": {Hash: hash, BodyHash: hash}} {
+			grant, err := n.ExecuteCommand(t.Context(), allOf(namespaces, lock))
+			if err != nil {
+				t.Fatal(err)
+			}
+			release := &leasepb.Command_Release{Release: &leasepb.Release{Lease: grant.Lease, Multi: true}}
+			cmd := &leasepb.Command{Key: key, Ending: &leasepb.Ending{ExitStatus: new(uint32(3))}, Op: release}
+			if _, err := n.ExecuteCommand(t.Context(), cmd); err != nil {
+				t.Fatal(err)
+			}
+			for _, namespace := range namespaces {
+				history, err := n.ReadHistory(t.Context(), namespace, lock)
+				if err != nil || len(history.Holds) != 1 || history.Holds[0].GetExitStatus() != 3 {
+					t.Errorf("%s/%s has the history %v, %v", namespace, lock, history, err)
+				}
+			}
+		}
+	})
+}
