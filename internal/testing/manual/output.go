@@ -35,7 +35,7 @@ func ConsoleSteps(text string) []Step {
 // varyingFields are the JSON fields whose values differ in each run, or are not stable.
 var varyingFields = []string{
 	"lease", "lease_id", "token", "last_token", "index", "expires_in_ms", "heard_ms", "waited_ms", "acquired_at",
-	"title", "detail",
+	"ended_at", "title", "detail",
 }
 
 // varyingText matches ids, numbers, durations and the padding of tables.
