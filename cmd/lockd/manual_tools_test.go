@@ -18,7 +18,7 @@ func TestCommandLinePage(t *testing.T) {
 	for _, b := range manual.Blocks(t, "docs/command-line.md", "") {
 		if b.Language == "console" {
 			shell.Run(b)
-		} else {
+		} else if b.IsShell() {
 			scripts = append(scripts, b)
 		}
 	}

@@ -260,7 +260,7 @@ func TestRateLimitRecipe(t *testing.T) {
 	}
 	// Permits return by themselves: with a short TTL, clients that wait all get their turn.
 	h.writeFile("messages", "")
-	shortTTL := strings.NewReplacer(`"1h"`, `"1s"`, `"limit": 3`, `"limit": 3, "wait": "1m"`)
+	shortTTL := strings.NewReplacer(`1h`, `1s`, `"limit": 3`, `"limit": 3, "wait": "1m"`)
 	h.writeFile("recipe", "#!/bin/sh\n"+shortTTL.Replace(blocks[0]))
 	h.run(0, "for host in 1 2 3 4 5; do ./recipe & done; wait")
 	wantSent(5)

@@ -34,7 +34,7 @@ func TestFourNightsAreExplained(t *testing.T) {
 	lonely.wantLine("").finish(124)
 
 	taken := startJob(t, c, "--owner taken --ttl 3s jobs/nightly", "working").wantLine("working")
-	lockd(t, "take", "--addr", first.URL, "--reason", "the export hangs", "--yes", "jobs/nightly")
+	lockd(t, "take", "--addr", first.URL, "--reason", "the export hangs", "jobs/nightly")
 	taken.wantLine("").finish(124)
 
 	isLogged := func(n *proc.Node) bool { return len(n.OutputLines(`"lock":"jobs/nightly","owner":"lonely"`)) > 0 }
