@@ -172,6 +172,24 @@ func (s *exampleSite) wantFree() {
 	}
 }
 
+// wantHistory checks how the lock's holds have ended, newest first, such as "released 3" or "forced".
+func (s *exampleSite) wantHistory(want ...string) {
+	s.t.Helper()
+	history := s.cluster.ask(s.t, lockclient.Request{Method: "GET", Path: s.path() + "/history"}).RequireStatus(s.t, 200)
+	var got []string
+	for _, element := range history.Body["holds"].([]any) {
+		hold := element.(map[string]any)
+		end := fmt.Sprint(hold["end"])
+		if status, isReported := hold["exit_status"]; isReported {
+			end += fmt.Sprint(" ", status)
+		}
+		got = append(got, end)
+	}
+	if !slices.Equal(got, want) {
+		s.t.Errorf("%s has the history %q, want %q", s.lock, got, want)
+	}
+}
+
 // processes returns the live processes that the site's runs have started, in any session.
 func (s *exampleSite) processes() procfs.Procs {
 	all, err := procfs.AllProcs()
@@ -276,11 +294,28 @@ func (r *exampleRun) wantExit(want int) {
 	}
 }
 
+func (r *exampleRun) wantSilentExit(want int) {
+	r.site.t.Helper()
+	r.wantExit(want)
+	if output := r.output(); output != "" {
+		r.site.t.Errorf("%s, %s prints %q", r.site.name, r.name, output)
+	}
+}
+
+func (r *exampleRun) wantFailure(status int, message string) {
+	r.site.t.Helper()
+	r.wantExit(status)
+	if output := r.output(); !strings.Contains(output, message) {
+		r.site.t.Errorf("%s, %s prints %q, want %q", r.site.name, r.name, output, message)
+	}
+}
+
 // exampleGateway passes requests on to the nodes, and checks that their secrets are in no URL and no process's
 // arguments. The sender is still running at that moment.
 type exampleGateway struct {
 	site                *exampleSite
 	isCut               atomic.Bool // once the work has begun, requests get no response
+	requests            atomic.Int64
 	keepalives          atomic.Int64
 	renewedSecret       atomic.Value // of the latest keepalive
 	losesFirstResponses bool
@@ -306,6 +341,7 @@ func (g *exampleGateway) listen(nodes ...*proc.Node) string {
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		g.checkSecrets(r, body)
+		g.requests.Add(1)
 		if path.Base(r.URL.Path) == "keepalive" {
 			g.renewedSecret.Store(string(leaseInBody.Find(body)))
 			g.keepalives.Add(1)
