@@ -136,6 +136,17 @@ func (s *State) History(namespace, lock string) *leasepb.LockHistory {
 	return view
 }
 
+// summarizeRuns returns nil if the group records no history yet, because "never" could then be wrong.
+func (s *State) summarizeRuns(name lockName) *lockhistory.Runs {
+	if s.followsOldRule(oldNoHistory) {
+		return nil
+	}
+	if l := s.history.Find(historyName(name)); l != nil {
+		return new(l.Runs)
+	}
+	return &lockhistory.Runs{}
+}
+
 // historiesIn yields the histories of the locks in some ranges, in order of hash.
 func (s *replicatedState) historiesIn(in hashRanges) iter.Seq[*lockhistory.Lock] {
 	return func(yield func(*lockhistory.Lock) bool) {
@@ -210,9 +221,10 @@ func (s *replicatedState) codeHistories(c *snapshotCodec) {
 func codeHistory(l *lockhistory.Lock, c *snapshotCodec) {
 	c.codeSharedText(&l.Namespace)
 	c.codeText(&l.Lock)
-	c.codeFlags(&l.IsJob)
+	c.codeFlags(&l.IsJob, &l.HasRun, &l.LastSucceeded)
 	codeNumber(c, &l.LastIndex)
 	codeSigned(c, &l.LastSuccessMs)
+	codeSigned(c, &l.LastDurationMs)
 	codeList(c, &l.Holds, func(field **lockhistory.Hold, c *snapshotCodec) {
 		h := allocated(c, field)
 		codeNumber(c, &h.Token)

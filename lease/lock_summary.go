@@ -1,5 +1,7 @@
 package lease
 
+import "lockd/internal/lockhistory"
+
 // maxSummaryOwners bounds LockSummary.Owners.
 const maxSummaryOwners = 10
 
@@ -11,16 +13,19 @@ type LockSummary struct {
 	PermitsUsed, PermitsLimit int
 	// FirstGrantedAtUnixMs and FirstQueuedAtUnixMs are 0 if there is no holder, or no waiter.
 	FirstGrantedAtUnixMs, FirstQueuedAtUnixMs int64
+	// Runs is nil before HistoryFormat.
+	Runs *lockhistory.Runs
 }
 
 // SummarizeLock returns the summary of a lock, at a cost that hardly grows with its holders and waiters.
 func (s *State) SummarizeLock(namespace, name string) LockSummary {
-	l := s.lockRecord(lockName{namespace: namespace, lock: name})
+	key := lockName{namespace: namespace, lock: name}
+	l, runs := s.lockRecord(key), s.summarizeRuns(key)
 	if l == nil {
-		return LockSummary{}
+		return LockSummary{Runs: runs}
 	}
 	summary := LockSummary{
-		Holders: l.holders.len(), Waiters: l.queue.len(),
+		Holders: l.holders.len(), Waiters: l.queue.len(), Runs: runs,
 		Owners: make([]string, 0, min(l.holders.len(), maxSummaryOwners)),
 	}
 	if l.permitLimit > 0 {

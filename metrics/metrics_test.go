@@ -8,6 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"lockd/internal/lockhistory"
 )
 
 // everything returns a registry with all metrics. Each has at least one value.
@@ -41,7 +43,10 @@ func everything(tb testing.TB) *prometheus.Registry {
 	})
 	m.AddOldestHolds(func() []HoldSample { return []HoldSample{{Group: 1}, {Group: 1, Namespace: "jobs", Age: time.Hour}} })
 	m.AddNamedLocks(func() []LockSample {
-		return []LockSample{{Namespace: "jobs", Lock: "nightly", State: &LockState{Holders: 1, Owners: []string{"a"}}}}
+		return []LockSample{{
+			Namespace: "jobs", Lock: "nightly", State: &LockState{Holders: 1, Owners: []string{"a"}},
+			Runs: &lockhistory.Runs{HasRun: true, IsJob: true},
+		}}
 	})
 	m.AddReplicaLag(func() []ReplicaLagSample { return []ReplicaLagSample{{Group: 1, Node: "n2", Entries: 4}} })
 	m.AddShedCounts(func() map[string]uint64 { return map[string]uint64{"acquire": 1} })

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"lockd/internal/lockhistory"
 )
 
 // LockSample describes a lock that the operator has named, at scrape time.
@@ -13,6 +15,8 @@ type LockSample struct {
 	Grants, Expiries uint64 // counted by this node since the process started
 	// State is nil unless this node leads the lock's group, so that a sum over all nodes counts the lock once.
 	State *LockState
+	// Runs is nil like State, and also while the lock's group records no history.
+	Runs *lockhistory.Runs
 }
 
 // LockState is the current state of a named lock. The zero value is a free lock.
@@ -40,6 +44,9 @@ func (s *LockSample) collect(out chan<- prometheus.Metric) {
 		s.Grants)
 	w.counter("lockd_lock_expiries_total",
 		"Holders of a named lock whose lease expired. Each counts on one node.", s.Expiries)
+	if s.Runs != nil {
+		writeRuns(w, s.Runs)
+	}
 	state := s.State
 	if state == nil {
 		return
@@ -68,5 +75,23 @@ func (s *LockSample) collect(out chan<- prometheus.Metric) {
 		isWritten[owner] = true
 		info := sampleWriter{out, prometheus.Labels{"namespace": s.Namespace, "lock": s.Lock, "owner": owner}}
 		info.gauge("lockd_lock_holder_info", "1 for each owner among a named lock's 10 oldest holders. Leader only.", 1)
+	}
+}
+
+func writeRuns(w sampleWriter, runs *lockhistory.Runs) {
+	w.gauge("lockd_lock_last_success_timestamp_seconds",
+		"Unix time of a named lock's last release with the exit status 0, or 0 for never. "+
+			"Absent until all nodes have a version that records the history. Leader only.",
+		float64(runs.LastSuccessMs)/1000)
+	if runs.HasRun {
+		w.gauge("lockd_lock_last_run_succeeded",
+			"1 if a named lock's last run had the exit status 0; 0 if it had another, expired or was forced. "+
+				"A release without a status is no run. Absent before the first run. Leader only.",
+			boolToFloat(runs.LastSucceeded))
+	}
+	if runs.IsJob {
+		w.gauge("lockd_lock_last_run_duration_seconds",
+			"Length of a named lock's last hold that had an exit status. Absent before the first. Leader only.",
+			float64(runs.LastDurationMs)/1000)
 	}
 }

@@ -50,14 +50,37 @@ type Name struct {
 	Namespace, Lock string
 }
 
+// Runs sums up all runs of a lock, including those that are no longer among its holds. A run is a hold that had an exit
+// status, has expired, or was forced.
+type Runs struct {
+	// LastSuccessMs is the end of the last hold that has succeeded, or 0.
+	LastSuccessMs int64
+	// LastDurationMs is the length of the last hold that had an exit status. It counts only with IsJob.
+	LastDurationMs int64
+	// IsJob is set once a hold has had an exit status.
+	IsJob bool
+	// LastSucceeded is the outcome of the last run. It counts only with HasRun.
+	HasRun, LastSucceeded bool
+}
+
+func (r *Runs) add(h *Hold) {
+	if !h.isRun() {
+		return
+	}
+	r.HasRun, r.LastSucceeded = true, h.HasSucceeded()
+	if h.HasStatus {
+		r.IsJob, r.LastDurationMs = true, max(0, h.EndedAtMs-h.AcquiredAtMs)
+	}
+	if h.HasSucceeded() {
+		r.LastSuccessMs = h.EndedAtMs
+	}
+}
+
 // Lock is the history of one lock. Once it is in a Table it never changes, so snapshots can share it.
 type Lock struct {
 	Name
 	Holds []*Hold // the oldest first; never empty
-	// LastSuccessMs is the end of the last hold that has succeeded, even if that is no longer in Holds, or 0.
-	LastSuccessMs int64
-	// IsJob is set once a hold has had an exit status.
-	IsJob bool
+	Runs
 	// LastIndex is the index of the event that ended the last hold. It orders locks by age, as no clock could.
 	LastIndex uint64
 
@@ -68,10 +91,8 @@ type Lock struct {
 func (l *Lock) withHold(h *Hold, index uint64) *Lock {
 	next := *l
 	next.Holds = slices.Concat(l.Holds[max(0, len(l.Holds)-MaxHolds+1):], []*Hold{h})
-	next.IsJob, next.LastIndex = l.IsJob || h.HasStatus, index
-	if h.HasSucceeded() {
-		next.LastSuccessMs = h.EndedAtMs
-	}
+	next.LastIndex = index
+	next.Runs.add(h)
 	return &next
 }
 

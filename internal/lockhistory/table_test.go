@@ -63,6 +63,42 @@ func TestLockKeepsItsLastHoldsAndItsLastSuccess(t *testing.T) {
 	}
 }
 
+func TestRunsOutlastTheirHolds(t *testing.T) {
+	late := Hold{HasStatus: true, AcquiredAtMs: 100} // by a clock that is ahead
+	for name, c := range map[string]struct {
+		holds []Hold // each lasts from 0 to its position
+		want  Runs
+	}{
+		"no run":  {[]Hold{released}, Runs{}},
+		"expiry":  {[]Hold{expired}, Runs{HasRun: true}},
+		"failure": {[]Hold{succeeded, failed}, Runs{LastSuccessMs: 1, LastDurationMs: 2, IsJob: true, HasRun: true}},
+		"success": {
+			[]Hold{failed, succeeded},
+			Runs{LastSuccessMs: 2, LastDurationMs: 2, IsJob: true, HasRun: true, LastSucceeded: true},
+		},
+		"ends without a status": {
+			[]Hold{succeeded, expired, {End: Forced}}, Runs{LastSuccessMs: 1, LastDurationMs: 1, IsJob: true, HasRun: true},
+		},
+		"end before the start": {[]Hold{late}, Runs{LastSuccessMs: 1, IsJob: true, HasRun: true, LastSucceeded: true}},
+	} {
+		r := newRig(ClusterBudget)
+		require := func(when string) {
+			if got := r.Find(nameOf("jobs/a")).Runs; got != c.want {
+				t.Errorf("%s, %s: %+v, want %+v", name, when, got, c.want)
+			}
+		}
+		r.add("jobs/a", c.holds...)
+		require("at first")
+		r.add("jobs/a", slices.Repeat([]Hold{released}, MaxHolds)...)
+		require("after plain releases")
+		r.budget = r.Bytes() - (MaxHolds-2)*holdBytes
+		if r.add("jobs/a", released); len(r.tokens("jobs/a")) != 2 {
+			t.Fatalf("%s: the holds are %v", name, r.tokens("jobs/a"))
+		}
+		require("after evictions")
+	}
+}
+
 func TestJobOutlivesFloods(t *testing.T) {
 	const size = 100_000
 	for name, flood := range map[string]func(r *rig, i int){

@@ -61,6 +61,7 @@ func (n *NamedLocks) Samples(shards []*Shard, now time.Time) (samples []metrics.
 					PermitsUsed: s.PermitsUsed, PermitsLimit: s.PermitsLimit,
 					OldestHold: ageAt(now, s.FirstGrantedAtUnixMs), OldestWait: ageAt(now, s.FirstQueuedAtUnixMs),
 				}
+				sample.Runs = s.Runs
 			}
 		}
 		samples = append(samples, sample)
@@ -68,12 +69,13 @@ func (n *NamedLocks) Samples(shards []*Shard, now time.Time) (samples []metrics.
 	return samples
 }
 
-// observeNamedLocks is called for each applied entry. isFirst is set if the group had never owned a range before it.
+// observeNamedLocks is called for each applied entry. changesAll is set if the entry has given the group its first
+// range or a new format, either of which can change the summaries of locks that it has not touched.
 //
 // The events of an entry count on the node that led its term. A term has one leader, so no event counts twice, and a
 // restarted process has led none of the terms that it replays. Counting only while leading would lose the entries
 // that commit after their leader has stepped down.
-func (s *Shard) observeNamedLocks(term uint64, outcome *lease.Outcome, isFirst bool) {
+func (s *Shard) observeNamedLocks(term uint64, outcome *lease.Outcome, changesAll bool) {
 	named := s.config.NamedLocks
 	if named == nil || term != s.lastLedTerm {
 		return
@@ -84,7 +86,7 @@ func (s *Shard) observeNamedLocks(term uint64, outcome *lease.Outcome, isFirst b
 	if s.leader == nil {
 		return
 	}
-	if isFirst || outcome.ActiveRangesChanged {
+	if changesAll || outcome.ActiveRangesChanged {
 		s.publishNamedLocks()
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"lockd/api"
+	"lockd/internal/lockhistory"
 	"lockd/lease"
 	"lockd/lease/leasepb"
 	"lockd/metrics"
@@ -79,6 +80,54 @@ func TestNamedLockIsReportedOnceANewGroupOwnsIt(t *testing.T) {
 	r.requireSample(0, 0, nil)
 	r.pass(0)
 	r.requireSample(0, 0, &metrics.LockState{})
+}
+
+func (r *rig) requireRuns(want *lockhistory.Runs) {
+	r.t.Helper()
+	if got := r.s.config.NamedLocks.Samples([]*Shard{r.s}, rigToday)[0].Runs; !reflect.DeepEqual(got, want) {
+		r.t.Fatalf("the runs are %+v, want %+v", got, want)
+	}
+}
+
+func TestNamedLockFollowsItsRuns(t *testing.T) {
+	r := newRig(t)
+	r.nameLocks("a")
+	r.requireRuns(&lockhistory.Runs{})
+	r.do(r.acquireAgo(1, time.Minute))
+	id := leaseID(1)
+	r.do(&leasepb.Command{
+		AtUnixMs: rigToday.UnixMilli(), Ending: &leasepb.Ending{ExitStatus: new(uint32(0))},
+		Op: &leasepb.Command_Release{Release: &leasepb.Release{
+			Lease: id[:], Locks: []*leasepb.ReleaseRef{{Namespace: "jobs", Lock: "a"}},
+		}},
+	})
+	want := &lockhistory.Runs{
+		LastSuccessMs: rigToday.UnixMilli(), LastDurationMs: 60_000, IsJob: true, HasRun: true, LastSucceeded: true,
+	}
+	r.requireRuns(want)
+	r.grant(2, "a", time.Minute)
+	r.requireRuns(want)
+	r.pass(2 * time.Minute)
+	want.LastSucceeded = false
+	r.requireRuns(want)
+	r.depose()
+	r.requireRuns(nil)
+	r.elect()
+	r.requireRuns(want)
+}
+
+// A job may succeed every night in a cluster that records no history yet.
+func TestNamedLockHasRunsOnceItsGroupHasAHistory(t *testing.T) {
+	forEachOldFormat(t, func(t *testing.T, h *homeRig) {
+		h.nameLocks("a")
+		h.elect()
+		h.requireSample(0, 0, &metrics.LockState{})
+		h.requireRuns(nil)
+		other := h.acquire(1, "other", time.Minute, 0)
+		other.Format = lease.HistoryFormat
+		h.do(other)
+		h.requireRuns(&lockhistory.Runs{})
+	})
 }
 
 func TestNamedLockInALockDelayHasNoHolder(t *testing.T) {

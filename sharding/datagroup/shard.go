@@ -163,7 +163,7 @@ func (s *Shard) Apply(now time.Duration, e consensus.Entry) any {
 	if ranges := activatedRanges(cmd); outcome.ActiveRangesChanged && ranges != nil {
 		s.EventFeed.noteMovedRanges(ranges, s.State.Counter())
 	}
-	s.observeNamedLocks(e.Term, &outcome, isFirst)
+	s.observeNamedLocks(e.Term, &outcome, isFirst || s.State.Format() != format)
 	if s.leader == nil {
 		if outcome.Result != nil { // a lost leadership may still answer a request with it
 			markExpiriesUnknown(outcome.Result)
