@@ -1,5 +1,5 @@
 # Example alerts for your own locks. List the locks in --metrics-locks on every node, put their names and your limits
-# into the three alerts of a copy of this file, and load it beside lockd.rules.yml.
+# into the alerts of a copy of this file, and load it beside lockd.rules.yml.
 groups:
   - name: lockd-locks
     rules:
@@ -17,6 +17,28 @@ groups:
         expr: |
           max by (job, cluster, namespace, lock) (lockd_lock_hold_seconds)
           or lock:lockd_lock_hold_seconds:last and lock:lockd_lock_grants_total:named
+
+      # The next two rules look back a day for their own results, so that they also outlast a stop of Prometheus.
+      - record: lock:lockd_lock_last_success_timestamp_seconds:last
+        expr: |
+          max by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
+          or last_over_time(lock:lockd_lock_last_success_timestamp_seconds:last[1d])
+            and lock:lockd_lock_grants_total:named
+          or last_over_time(lock:lockd_lock_last_success_timestamp_seconds:last[1d])
+            and on (job, cluster) cluster:up:outage
+      # 1 for a job that has never run, and so has not failed.
+      - record: lock:lockd_lock_last_run_succeeded:last
+        expr: |
+          min by (job, cluster, namespace, lock) (lockd_lock_last_run_succeeded)
+          or group by (job, cluster, namespace, lock) (lockd_lock_last_success_timestamp_seconds)
+          or last_over_time(lock:lockd_lock_last_run_succeeded:last[1d])
+            and lock:lockd_lock_last_success_timestamp_seconds:last
+
+      # Exists for a lock that keeps changing hands. Two candidates that each restart every five minutes are enough.
+      - record: lock:lockd_lock_grants_total:frequent
+        expr: |
+          sum by (job, cluster, namespace, lock) (increase(lockd_lock_grants_total[10m])) >= 4
+          or lock:lockd_lock_grants_total:frequent and on (job, cluster) cluster:up:outage
 
       # Exists for a lock that nobody has acquired or held for 25h, and has been listed for that long. A node that
       # restarts can lose a grant before it is scraped, so a holder also counts as a run. For a job with another
@@ -36,6 +58,42 @@ groups:
           description: "No candidate has acquired {{ $labels.namespace }}/{{ $labels.lock }}, so its service has no leader."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdnobodyleads"
 
+      # A deployment hands the lock over a few times, which leaves the range above before the alert fires.
+      - alert: LockdLeaderCrashLoop
+        expr: lock:lockd_lock_grants_total:frequent{namespace="services", lock="leader"}
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}No leader keeps {{ $labels.namespace }}/{{ $labels.lock }}"
+          description: "{{ $labels.namespace }}/{{ $labels.lock }} was granted about {{ $value | printf \"%.0f\" }} times within 10 minutes. Its leaders may crash after they start."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdleadercrashloop"
+
+      # The limit is in seconds: a little more than the job's period. A name that no cluster reports counts as a job
+      # that has never succeeded, so a misspelling fires too. If several clusters have the job, copy the alert for
+      # each, and add the cluster's label to the name. Prometheus restores an alert after its own restart only if the
+      # delay is at least 10 minutes.
+      - alert: LockdJobNotSucceeded
+        expr: |
+          time() - (lock:lockd_lock_last_success_timestamp_seconds:last{namespace="jobs", lock="nightly"}
+            or on () vector(0)) > 25 * 3600
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.lock }}The job {{ $labels.namespace }}/{{ . }} has not succeeded{{ else }}lockd does not report a job that an alert names{{ end }}"
+          description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e9 }}It has never succeeded.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotsucceeded"
+
+      - alert: LockdJobFailed
+        expr: lock:lockd_lock_last_run_succeeded:last{namespace="jobs", lock="nightly"} == 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The job {{ $labels.namespace }}/{{ $labels.lock }} has failed"
+          description: "Its last run exited with an error or lost its lock. lockd history {{ $labels.namespace }}/{{ $labels.lock }} shows which."
+          runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobfailed"
+
+      # Only for callers that report no exit status, in place of the two alerts above. It counts a failure as a run,
+      # and never fires if the period exceeds Prometheus's retention, or if the name is misspelled.
       - alert: LockdJobNotRun
         expr: lock:lockd_lock_grants_total:none25h{namespace="jobs", lock="nightly"}
         for: 5m

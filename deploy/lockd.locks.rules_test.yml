@@ -155,3 +155,132 @@ tests:
         exp_samples:
           - {labels: '{cluster="never-runs"}', value: 1}
           - {labels: '{cluster="down-since-hour-2"}', value: 1}
+
+  # The tests begin at the Unix time 0, so earlier successes are negative. They count the evaluations at which an alert
+  # fires, which shows any gap.
+  - name: a job has not succeeded
+    interval: 2m
+    input_series:
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="in-time",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-89000x4 600x15"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="in-time",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      # It is overdue from minute 2, through an election, until it succeeds in minute 36.
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="election",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-89940x7 stale"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="election",instance="n2",namespace="jobs",lock="nightly"}'
+        values: "_x13 -89940x4 2100x2"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="election",instance="n2",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      - {series: 'up{job="lockd",cluster="late-then-down",instance="n1"}', values: "1x7 0x12"}
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="late-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-89940x7 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="late-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x7 stale"
+      # It becomes overdue in minute 20, when all nodes are down.
+      - {series: 'up{job="lockd",cluster="down-then-late",instance="n1"}', values: "1x2 0x17"}
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="down-then-late",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-88860x2 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="down-then-late",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x2 stale"
+      - {series: 'up{job="lockd",cluster="good-then-down",instance="n1"}', values: "1x2 0x17"}
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="good-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-60x2 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="good-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x2 stale"
+      - {series: 'up{job="lockd",cluster="no-longer-named",instance="n1"}', values: "1x20"}
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="no-longer-named",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "-89940x2 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="no-longer-named",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x2 stale"
+    promql_expr_test:
+      - expr: sum by (cluster) (count_over_time(ALERTS{alertname="LockdJobNotSucceeded",alertstate="firing"}[1h]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{cluster="election"}', value: 12}
+          - {labels: '{cluster="late-then-down"}', value: 15}
+          - {labels: '{cluster="down-then-late"}', value: 6}
+
+  - name: the name of a job is misspelled
+    interval: 2m
+    input_series:
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="production",instance="n1",namespace="jobs",lock="nighlty"}'
+        values: "0+120x760"
+    alert_rule_test:
+      - alertname: LockdJobNotSucceeded
+        eval_time: 25h14m
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              summary: lockd does not report a job that an alert names
+              description: Compare the name in this alert's rule with --metrics-locks.
+              runbook_url: /user/runbook.html#lockdjobnotsucceeded
+
+  - name: a job fails
+    interval: 2m
+    input_series:
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="never-run",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="succeeds",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1x20"
+      - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="succeeds",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1x20"
+      # It fails in minute 4, and succeeds in minute 30, after an election.
+      - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="election",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1 1 0 0 stale"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="election",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1x3 stale"
+      - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="election",instance="n2",namespace="jobs",lock="nightly"}'
+        values: "_x9 0x5 1x5"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="election",instance="n2",namespace="jobs",lock="nightly"}'
+        values: "_x9 1x11"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="election",instance="n2",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+      - {series: 'up{job="lockd",cluster="failed-then-down",instance="n1"}', values: "1x3 0x16"}
+      - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="failed-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1 1 0 0 stale"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="failed-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1x3 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="failed-then-down",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x3 stale"
+      # The history is lost in minute 8, and a later election does not bring the failure back.
+      - series: 'lockd_lock_last_run_succeeded{job="lockd",cluster="reset",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1 1 0 0 stale"
+      - series: 'lockd_lock_last_success_timestamp_seconds{job="lockd",cluster="reset",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "1x3 0x4 stale"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="reset",instance="n1",namespace="jobs",lock="nightly"}'
+        values: "0x20"
+    promql_expr_test:
+      - expr: sum by (cluster) (count_over_time(ALERTS{alertname="LockdJobFailed",alertstate="firing"}[1h]))
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{cluster="election"}', value: 12}
+          - {labels: '{cluster="failed-then-down"}', value: 18}
+          - {labels: '{cluster="reset"}', value: 1}
+
+  - name: leaders crash
+    interval: 2m
+    input_series:
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="fast",instance="n1",namespace="services",lock="leader"}'
+        values: "0+35x8 280x11"
+      # Two candidates each restart every five minutes.
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="backed-off",instance="n1",namespace="services",lock="leader"}'
+        values: "0 1 2 3 4 4 5 6 7 8 8 9 10 11 12 12 13 14 15 16 16"
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="deployment",instance="n1",namespace="services",lock="leader"}'
+        values: "0 0 2 4 5x16"
+      - {series: 'up{job="lockd",cluster="fast-then-down",instance="n1"}', values: "1x8 0x11"}
+      - series: 'lockd_lock_grants_total{job="lockd",cluster="fast-then-down",instance="n1",namespace="services",lock="leader"}'
+        values: "0+35x8 stale"
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="LockdLeaderCrashLoop",alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{cluster="fast"}', value: 1}
+          - {labels: '{cluster="fast-then-down"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="LockdLeaderCrashLoop",alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{cluster="backed-off"}', value: 1}
+          - {labels: '{cluster="fast-then-down"}', value: 1}
+      - expr: count_over_time(ALERTS{cluster="deployment",alertstate="firing"}[1h])
+        eval_time: 40m

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"lockd/internal/testing/manual"
 )
 
 const (
@@ -94,8 +96,11 @@ var dropsLabels = regexp.MustCompile(
 func TestEveryRuleKeepsClustersApart(t *testing.T) {
 	// This is how cluster:up:targets finds the targets that were given the label.
 	const acrossClusters = `and on (job, instance) last_over_time(up{job="lockd", cluster!=""}`
+	// A name that no cluster reports belongs to none.
+	const inNoCluster = `or on () vector(0)`
+	exceptions := strings.NewReplacer(acrossClusters, "", inNoCluster, "")
 	for _, r := range readRules(t, rulesFile, examplesFile) {
-		for _, match := range dropsLabels.FindAllStringSubmatch(strings.Replace(r.Expr, acrossClusters, "", 1), -1) {
+		for _, match := range dropsLabels.FindAllStringSubmatch(exceptions.Replace(r.Expr), -1) {
 			if match[1] == "" || strings.HasPrefix(match[0], "ignoring") || strings.Contains(match[0], "without") {
 				t.Errorf("%s%s mixes clusters at %q", r.Alert, r.Record, match[0])
 			}
@@ -133,7 +138,7 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// The manual tells users to replace every 25h with their job's period.
+// The file tells users to replace every 25h with their job's period.
 func TestReplacingThePeriodChangesTheAlertsText(t *testing.T) {
 	rules := readRules(t, examplesFile)
 	i := slices.IndexFunc(rules, func(r alertRule) bool { return r.Alert == "LockdJobNotRun" })
@@ -144,6 +149,18 @@ func TestReplacingThePeriodChangesTheAlertsText(t *testing.T) {
 		if text := rules[i].Annotations[name]; !strings.Contains(text, " for 25h") {
 			t.Errorf("the %s does not give the period as 25h: %s", name, text)
 		}
+	}
+}
+
+func TestManualQuotesTheAlertOfAJob(t *testing.T) {
+	blocks := manual.Blocks(t, "docs/monitoring.md", "Watch your own locks")
+	var quoted []alertRule
+	if err := yaml.Unmarshal([]byte(blocks[1].Text()+"\n"), &quoted); err != nil {
+		t.Fatal(err)
+	}
+	isQuoted := func(r alertRule) bool { return r.Alert == quoted[0].Alert && r.Expr == quoted[0].Expr }
+	if !slices.ContainsFunc(readRules(t, examplesFile), isQuoted) {
+		t.Errorf("%s has no rule %+v", examplesFile, quoted[0])
 	}
 }
 

@@ -68,3 +68,8 @@ func TestExampleAlertsFireWhenTheyShould(t *testing.T) {
 	t.Parallel()
 	runRuleTests(t, "../deploy/lockd.locks.rules_test.yml")
 }
+
+func TestExampleAlertsOutlastStopsOfPrometheus(t *testing.T) {
+	t.Parallel()
+	runRuleTests(t, "testdata/restarts.rules_test.yml")
+}

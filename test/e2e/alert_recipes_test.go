@@ -63,8 +63,8 @@ func followRecipes(l *alertLab) {
 			l.t.Errorf("this recipe has never worked: %s", job)
 		}
 	}
-	// Prometheus needs longer to find its targets than LockdAllNodesMissing waits here.
-	l.requireNoneFired("LockdAllNodesMissing")
+	// Prometheus needs longer to find its targets than LockdAllNodesMissing waits here. The alerts' job has not run.
+	l.requireNoneFired("LockdAllNodesMissing", "LockdJobNotSucceeded")
 	// The releases of the other recipes would hide one that raises LockdHoldersDie when it runs alone.
 	if expired := l.prometheus.query(`sum(lockd_releases_total{reason="expired"}) > 0`); len(expired) > 0 {
 		l.t.Errorf("a recipe has let %v locks expire", expired[0])
