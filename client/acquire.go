@@ -218,10 +218,15 @@ func planWait(ctx context.Context, now, maxWait time.Duration) waitPlan {
 	return newWaitPlan(now, total)
 }
 
+// giveUpAt returns when the call fails if no node has served it.
+func (a *acquisition) giveUpAt() time.Duration {
+	return a.plan.end + min(max(a.options.MaxOutage, noAnswerTimeout), endlessWait)
+}
+
 // run sends requests until one brings the locks or a certain refusal.
 func (a *acquisition) run() (*Lock, error) {
 	now := a.client.clock()
-	end, timeout := time.NewTimer(a.plan.end-now), time.After(a.plan.end-now+noAnswerTimeout)
+	end, timeout := time.NewTimer(a.plan.end-now), time.After(a.giveUpAt()-now)
 	defer end.Stop()
 	a.servedAt, a.nextRequest, a.wantsSpare = now, time.NewTimer(0), time.NewTimer(endlessWait)
 	defer a.nextRequest.Stop()
@@ -310,6 +315,8 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	}
 	isHeld := errors.Is(err, ErrHeld)
 	switch {
+	case isHeld && a.mayBeForgottenGrant(err, now):
+		return nil, a.refuse(a.unknownOutcome(err))
 	case isHeld:
 		a.refusal, a.servedAt = err, now
 		a.nodeErrs.forget(answer.request.node)
@@ -361,6 +368,17 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	return nil, nil
 }
 
+// mayBeForgottenGrant reports whether a try was refused because of a holder that may be the call itself. If the response
+// to a grant is lost, and the host is then cut off for minutes, the cluster forgets the key. A job that took the refusal
+// at its word would run on no host, and say nothing.
+func (a *acquisition) mayBeForgottenGrant(refusal error, now time.Duration) bool {
+	if a.options.MaxWait != noWait || now-a.servedAt < maxUnconfirmed {
+		return false
+	}
+	e, isProblem := errors.AsType[*Error](refusal)
+	return isProblem && slices.ContainsFunc(e.Holders, func(h api.Holder) bool { return h.Owner == a.options.Owner })
+}
+
 // countClosedAnswers updates closedAnswers. It stays 0 once a request may have had an effect, because the call must
 // then end through giveUp, which looks for a late grant.
 func (a *acquisition) countClosedAnswers(err error) {
@@ -378,7 +396,7 @@ func (a *acquisition) countClosedAnswers(err error) {
 // isClosedThroughout reports whether a node asks for a retry only after the call would have given up, as it does after
 // a restore. It is false if the caller's deadline comes first, because the caller then expects the context's error.
 func (a *acquisition) isClosedThroughout(err error) bool {
-	left := a.plan.end + noAnswerTimeout - a.client.clock()
+	left := a.giveUpAt() - a.client.clock()
 	if deadline, ok := a.callerCtx.Deadline(); ok && time.Until(deadline) <= left {
 		return false
 	}

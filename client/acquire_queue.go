@@ -93,7 +93,7 @@ func (a *acquisition) awaitTurnToTry() error {
 	if a.plan.requestWait > 0 || a.turnDone != nil {
 		return nil
 	}
-	ctx, cancel := a.contextUntil(a.plan.end + noAnswerTimeout)
+	ctx, cancel := a.contextUntil(a.giveUpAt())
 	defer cancel()
 	done, err := a.client.awaitTurn(ctx, shortRequestLine{namespace: a.names[0].Namespace, isAcquire: true})
 	if err != nil {

@@ -102,7 +102,7 @@ func (a *acquisition) awaitCall(call *batchCall) (isComplete bool, err error) {
 			a.lastErr, a.lastErrAt = failure, now
 			a.nodeErrs.add(failure)
 			c.warnOfOutage(began, "lock "+describeNames(a.names), a.nodeErrs.explain(failure))
-			timeout = time.After(a.plan.end - now + noAnswerTimeout)
+			timeout = time.After(a.giveUpAt() - now)
 		case <-timeout:
 			return false, a.explain(errNoAnswer)
 		case <-a.generation.ctx.Done():
@@ -184,7 +184,8 @@ func (c *Client) releaseInBatch(ctx context.Context, held heldLock, lockDelay, n
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deadline-c.clock())
 	defer cancel()
-	err := c.release(ctx, []api.LockName{held.name}, []uint64{held.token}, held.lease, releaseOptions{lockDelay: lockDelay})
+	o := releaseOptions{beganAt: now, lockDelay: lockDelay}
+	err := c.release(ctx, []api.LockName{held.name}, []uint64{held.token}, held.lease, o)
 	if isInDoubt && errors.Is(err, ErrLost) {
 		return fmt.Errorf("%w, and now %v", errReleaseInDoubt, err)
 	}

@@ -189,7 +189,7 @@ func (a *acquisition) mayBeOwnGrant(err error) bool {
 // unknownOutcome replaces a refusal that the call's own grant may have caused. It does not match ErrHeld.
 func (a *acquisition) unknownOutcome(refusal error) error {
 	detail := fmt.Sprintf("a response may have been lost, so the holder may be this call, for up to %v: %v",
-		a.client.initialTTL(), refusal)
+		a.options.initialTTL(), refusal)
 	unknown := &Error{api.Problem{Status: http.StatusGatewayTimeout, Code: api.OutcomeUnknown, Detail: detail}}
 	if err := a.generation.err(a.callerCtx); err != nil {
 		return fmt.Errorf("%w: %w", err, unknown)

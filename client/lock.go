@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -119,67 +118,6 @@ func (l *Lock) Lease() string {
 	defer l.client.renewer.mu.Unlock()
 	l.isLeaseShared.Store(true)
 	return l.lease
-}
-
-// unlockTimeout bounds the time for which Unlock tries to reach a node.
-const unlockTimeout = 10 * time.Second
-
-// Unlock releases the lock, even if its context has ended. It returns ErrLost if the
-// lock was not held to the end, so that the work may have overlapped with that of
-// another holder. Any other error means that no node has confirmed the release: then
-// others get the lock when its TTL is over. A second call returns the same as the
-// first one.
-func (l *Lock) Unlock() error {
-	l.unlockOnce.Do(func() { l.unlockErr = l.unlock(report{}) })
-	return l.unlockErr
-}
-
-func (l *Lock) unlock(report report) error {
-	now := l.client.clock()
-	l.client.renewer.remove(l, now)
-	l.cancel(nil) // the work ends before others can get the lock
-	if l.leaseEnded {
-		return l.lostErr
-	}
-	err := l.release(now, releaseOptions{lockDelay: l.holdUntil - now, report: report})
-	switch {
-	case l.lostErr != nil:
-		return l.lostErr
-	case err == nil:
-		return nil
-	case errors.Is(err, ErrLost):
-		return fmt.Errorf("%w: %s: %w", ErrLost, describeNames(l.names), err)
-	}
-	return fmt.Errorf("lockd: release %s: no node has confirmed it, and others may have to wait for up to %v: %w", describeNames(l.names), l.ttl, err)
-}
-
-func (l *Lock) release(now time.Duration, o releaseOptions) error {
-	timeout := min(l.validUntil-now, unlockTimeout) // later, there is nothing left to release
-	err := l.releaseGrants(now, timeout, o)
-	if !l.isLeaseShared.Load() || !errors.Is(err, ErrLost) && (err != nil || len(l.names) == 1) {
-		return err
-	}
-	// The lease may have grants whose tokens the Lock does not know, such as a lost lock that was acquired again to
-	// publish a value. It is never used again, so a late copy of this release does no harm.
-	if errors.Is(err, ErrLost) && o.report.isSuccess() {
-		o.report = report{} // the caller claimed it without knowing of the loss
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), now+timeout-l.client.clock())
-	defer cancel()
-	if restErr := l.client.releaseRest(ctx, l.names, l.lease, o); !errors.Is(restErr, ErrLost) {
-		return cmp.Or(err, restErr)
-	}
-	return err
-}
-
-func (l *Lock) releaseGrants(now, timeout time.Duration, o releaseOptions) error {
-	if l.isBatched && !o.report.isSet() { // a batch has no room for a report
-		held := heldLock{name: l.names[0], lease: l.lease, token: l.tokens[0]}
-		return l.client.releaseInBatch(l.ctx, held, o.lockDelay, now, timeout)
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), timeout)
-	defer cancel()
-	return l.client.release(ctx, l.names, l.tokens, l.lease, o)
 }
 
 // setValidity applies the answer to a request that was sent at sentAt. A promise that

@@ -15,6 +15,10 @@ type Options struct {
 	TTL      time.Duration
 	Hold     time.Duration
 	MaxWait  time.Duration // only for LockWith
+	// MaxOutage is for how long after its wait the call keeps retrying while no node serves it. The default and
+	// minimum is 10 seconds. With TryLockWith, a scheduled job then waits for the cluster, but not for a holder. Keep
+	// it well below Hold, or a late grant can repeat the job that another host has run.
+	MaxOutage time.Duration
 	// OnWait, if set, is called once before the call joins the queue, with the refusal that names the holders. That
 	// costs a request. A superseding call never calls it.
 	//

@@ -12,8 +12,18 @@ import (
 
 // releaseOptions apply to every request of one release.
 type releaseOptions struct {
-	lockDelay time.Duration // the locks stay closed to others for this long, if it is more than 0
+	beganAt   time.Duration // on the client's clock
+	lockDelay time.Duration // the locks stay closed to others for this long after beganAt, if it is more than 0
 	report    report
+}
+
+// lockDelayAt returns the lock-delay for a request that is sent at a time, or "" for none. A delay begins when the
+// cluster applies it, so an outage would otherwise lengthen a Hold. Retries within one second have the same body.
+func (o *releaseOptions) lockDelayAt(now time.Duration) string {
+	if left := o.lockDelay - (now - o.beganAt).Truncate(time.Second); left > 0 {
+		return left.String()
+	}
+	return ""
 }
 
 // releaseBody is the body of both release routes.
@@ -31,15 +41,12 @@ func (c *Client) release(
 	ctx context.Context, names []api.LockName, tokens []uint64, lease string, o releaseOptions,
 ) error {
 	if o.lockDelay <= 0 && (len(names) > 1 || !survivesProxies(names[0])) {
-		return c.releaseByBody(ctx, names, tokens, lease, o.report)
+		return c.releaseByBody(ctx, names, tokens, lease, o)
 	}
 	var errs []error
 	for i, name := range names { // one of them may have been taken away
-		body := releaseBody{Lease: lease, Token: tokens[i], report: o.report}
-		if o.lockDelay > 0 {
-			body.LockDelay = o.lockDelay.String()
-		}
-		errs = append(errs, c.sendRelease(ctx, *newLockRequest(name, "release", rand.Text(), nil), body, nil))
+		body := releaseBody{Lease: lease, Token: tokens[i]}
+		errs = append(errs, c.sendRelease(ctx, *newLockRequest(name, "release", rand.Text(), nil), body, o, nil))
 	}
 	return errors.Join(errs...)
 }
@@ -49,7 +56,7 @@ func (c *Client) releaseRest(ctx context.Context, names []api.LockName, lease st
 	if o.lockDelay > 0 {
 		return c.release(ctx, names, make([]uint64, len(names)), lease, o)
 	}
-	return c.sendRelease(ctx, newMultilockRelease(), releaseBody{Lease: lease, report: o.report}, nil)
+	return c.sendRelease(ctx, newMultilockRelease(), releaseBody{Lease: lease}, o, nil)
 }
 
 func newMultilockRelease() Request {
@@ -58,9 +65,9 @@ func newMultilockRelease() Request {
 
 // releaseByBody releases locks without putting their names in the path, and fails like a release by path.
 func (c *Client) releaseByBody(
-	ctx context.Context, names []api.LockName, tokens []uint64, lease string, report report,
+	ctx context.Context, names []api.LockName, tokens []uint64, lease string, o releaseOptions,
 ) error {
-	body := releaseBody{Lease: lease, Locks: make([]api.GrantedLock, len(names)), report: report}
+	body := releaseBody{Lease: lease, Locks: make([]api.GrantedLock, len(names))}
 	for i, name := range names {
 		body.Locks[i] = api.GrantedLock{LockName: name, Token: tokens[i]}
 	}
@@ -69,11 +76,32 @@ func (c *Client) releaseByBody(
 	var result struct {
 		NotHeld []api.LockName `json:"not_held"`
 	}
-	if err := c.sendRelease(ctx, r, body, &result); err != nil || len(result.NotHeld) == 0 {
+	if err := c.sendRelease(ctx, r, body, o, &result); err != nil || len(result.NotHeld) == 0 {
 		return err
 	}
 	detail := "the lease does not hold " + describeNames(result.NotHeld)
 	return &Error{api.Problem{Status: http.StatusConflict, Code: api.NotHolder, Detail: detail}}
+}
+
+// sendRelease sends a release with its options until a node succeeds or refuses, or until ctx ends. It leaves out the
+// report if that may be why it was refused. The key stays the same, because a newer node may have carried out the first
+// request before an older one refused its retry.
+func (c *Client) sendRelease(ctx context.Context, r Request, body releaseBody, o releaseOptions, answer any) error {
+	send := func() error {
+		body.LockDelay, body.report = o.lockDelayAt(c.clock()), o.report
+		attempt := r
+		attempt.Body = body
+		return c.sendHedged(ctx, &attempt, answer)
+	}
+	err := c.retry(ctx, send)
+	if o.report.isSet() && mayBeRefusedReport(err) {
+		o.report = report{}
+		err = c.retry(ctx, send)
+	}
+	if o.lockDelay > 0 && codeOf(err) == api.IdempotencyMismatch {
+		return nil // only a success stores its key (R8), so an attempt with a longer delay has released the lock
+	}
+	return err
 }
 
 // tokensOf returns the token of each of count locks.

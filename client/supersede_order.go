@@ -129,7 +129,7 @@ func (a *acquisition) acquireInOrder() (*Lock, error) {
 // takeTurn waits until the call may send its requests, or returns why it must not.
 func (a *acquisition) takeTurn(line *supersedeLine, call *supersedingCall) error {
 	c := a.client
-	ctx, cancel := a.contextUntil(a.plan.end + noAnswerTimeout)
+	ctx, cancel := a.contextUntil(a.giveUpAt())
 	defer cancel()
 	if enter(ctx, line.turn) {
 		defer func() { <-line.turn }()
