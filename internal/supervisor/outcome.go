@@ -12,32 +12,34 @@ import (
 type Outcome struct {
 	Status int    // 0 only for a success
 	Reason string // "" only for a success
+	// IsOwnFailure means that the command has given up by itself: nobody stopped it, and it was not killed.
+	IsOwnFailure bool
 }
 
-var expiredOutcome = Outcome{StatusExpired, "stopped because a lock was or might be lost"}
+var expiredOutcome = Outcome{Status: StatusExpired, Reason: "stopped because a lock was or might be lost"}
 
 // outcome returns the outcome of a run that is over. interrupt is the signal with which it was told to stop, or 0.
 func (r *run) outcome(interrupt syscall.Signal) Outcome {
 	status := r.exitStatus()
 	failure := func(signal syscall.Signal, reason string) Outcome {
 		if status == 0 {
-			return Outcome{StatusSignaled + int(signal), reason}
+			return Outcome{Status: StatusSignaled + int(signal), Reason: reason}
 		}
-		return Outcome{status, reason}
+		return Outcome{Status: status, Reason: reason}
 	}
 	switch {
 	case r.isExpired:
 		return expiredOutcome
 	case r.isTimedOut:
-		return Outcome{status, "stopped after --max-time"}
+		return Outcome{Status: status, Reason: "stopped after --max-time"}
 	case r.hasLostWatchdog:
 		return failure(syscall.SIGKILL, "stopped because lockd run was killed")
 	case interrupt != 0:
 		return failure(interrupt, "stopped by "+signalName(interrupt))
 	case r.status.Signaled():
-		return Outcome{status, "killed by " + signalName(r.status.Signal())}
+		return Outcome{Status: status, Reason: "killed by " + signalName(r.status.Signal())}
 	case status != 0:
-		return Outcome{status, "the command failed"}
+		return Outcome{Status: status, Reason: "the command failed", IsOwnFailure: true}
 	case r.hasStoppedHelpers:
 		return failure(syscall.SIGTERM, "left processes that had to be killed")
 	}
@@ -46,7 +48,8 @@ func (r *run) outcome(interrupt syscall.Signal) Outcome {
 
 // Outcome returns the outcome of the command that the signal has prevented.
 func (e SignalError) Outcome() Outcome {
-	return Outcome{StatusSignaled + int(e.Signal), "stopped by " + signalName(e.Signal) + " before the command started"}
+	reason := "stopped by " + signalName(e.Signal) + " before the command started"
+	return Outcome{Status: StatusSignaled + int(e.Signal), Reason: reason}
 }
 
 func signalName(s syscall.Signal) string {

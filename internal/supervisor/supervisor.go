@@ -103,6 +103,27 @@ func (s *Supervisor) Prepare(prepare func(context.Context) error) error {
 	}
 }
 
+// Finish calls finish after the command. Its context is cancelled if the user tells the job to stop, or has done so.
+func (s *Supervisor) Finish(finish func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	finished := make(chan error, 1)
+	go func() { finished <- finish(ctx) }()
+	for {
+		if s.permission.interruptedBy() != 0 {
+			cancel()
+		}
+		select {
+		case err := <-finished:
+			return err
+		case _, open := <-s.signals:
+			if !open {
+				s.signals = nil
+			}
+		}
+	}
+}
+
 // stopJob stops the watchdog, or continues it, so that its shell sees the state of the command.
 func (s *Supervisor) stopJob(stop bool) {
 	if s.job == nil {

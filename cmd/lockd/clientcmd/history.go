@@ -70,10 +70,16 @@ func historyCommand(f *pflag.FlagSet) cli.RunFunc {
 // readHistory is ask for the history of a lock. It returns errNoHistory if the node lacks the route.
 func (c *call) readHistory(ctx context.Context, name api.LockName, to *api.LockHistory) (json.RawMessage, error) {
 	text, err := c.ask(ctx, client.Request{Lock: name, Path: "/history"}, to)
-	if problem, ok := errors.AsType[*client.Error](err); ok && problem.Code == "not_found" {
-		return nil, errNoHistory // an unknown lock has an empty history instead
+	if lacksHistory(err) {
+		return nil, errNoHistory
 	}
 	return text, err
+}
+
+// lacksHistory reports whether a node does not know the route. An unknown lock has an empty history instead.
+func lacksHistory(err error) bool {
+	problem, isProblem := errors.AsType[*client.Error](err)
+	return isProblem && problem.Code == "not_found"
 }
 
 // readLastHold returns the newest hold of a lock's history with its JSON, or nil if the cluster has recorded none.

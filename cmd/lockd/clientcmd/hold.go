@@ -78,7 +78,7 @@ func holdCommand(f *pflag.FlagSet) cli.RunFunc {
 	o := new(holdOptions)
 	o.bindFlags(f)
 	f.DurationVar(&o.minHold, "min-hold", 0,
-		"keep the lock for at least this `time` after the grant, even if it is released sooner; implies --no-wait")
+		"keep the lock for at least this `time` after the grant, even if it is released sooner; "+holdWaitHelp)
 	bindOutputFlag(f, &o.output)
 	return o.run
 }
@@ -189,6 +189,7 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 		return left
 	}}
 	dialogue.promise() // the first line
+	untilSignal := ctx
 	ctx, end := context.WithCancelCause(ctx)
 	go func() { end(dialogue.run(os.Stdin)) }() // after a signal at a terminal, it ends with the process
 	select {
@@ -199,11 +200,11 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 		if lease != "" {
 			h.releaseRemainingLocks(lease, holdUntil, ended)
 		}
-		_ = h.unlock(l, names, ended) // its error is the loss
+		_ = h.unlock(untilSignal, l, names, ended) // its error is the loss
 		return holdLost
 	case <-ctx.Done():
 	}
-	err := h.unlock(l, names, h.reportedOutcome(ctx))
+	err := h.unlock(untilSignal, l, names, h.reportedOutcome(ctx))
 	if errors.Is(err, client.ErrLost) {
 		return h.out.finish(holdLost, err)
 	}
@@ -227,9 +228,10 @@ func (h *holder) reportedOutcome(ctx context.Context) *outcome {
 	return &ended
 }
 
-func (h *holder) unlock(l *client.Lock, names []string, ended *outcome) error {
+func (h *holder) unlock(ctx context.Context, l *client.Lock, names []string, ended *outcome) error {
+	o := client.UnlockOptions{MaxOutage: h.options.maxOutage}
 	if ended == nil {
-		return l.Unlock()
+		return l.UnlockWith(ctx, o)
 	}
-	return unlockWithOutcome(h.client, l, names, *ended)
+	return unlockWithOutcome(ctx, h.client, l, names, *ended, o)
 }

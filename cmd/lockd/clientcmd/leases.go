@@ -41,6 +41,9 @@ type lockOptions struct {
 	owner    string
 	metadata metadataValue
 	heldExit int
+
+	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
+	isQuiet   bool          // only lockd run has the flag
 }
 
 func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
@@ -95,6 +98,9 @@ func (o *lockOptions) lockError(err error, failedExit int) error {
 	}
 	if o.heldExit == 0 {
 		return nil
+	}
+	if o.isQuiet {
+		return cli.StatusError{Status: o.heldExit}
 	}
 	return cli.StatusError{Status: o.heldExit, Err: err}
 }
@@ -214,6 +220,9 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 		return nil, err
 	}
 	ctx = withInheritedLeases(ctx)
+	if o.isQuiet {
+		report = func(string) {} // it would only say for whom the call waits
+	}
 	if o.anyOne {
 		return o.lockAny(ctx, c, names, report)
 	}
@@ -246,7 +255,9 @@ type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
 // outcome, it could wait behind the grant of the first.
 func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
 	if o.noWait {
-		return c.TryLock
+		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
+			return c.TryLockWith(ctx, client.Options{MaxOutage: o.maxOutage}, wants...)
+		}
 	}
 	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
 		return c.LockWith(ctx, client.Options{OnWait: onWait}, wants...)

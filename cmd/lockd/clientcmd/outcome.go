@@ -37,12 +37,22 @@ func afterLoss(o outcome) outcome {
 	return outcome{Status: supervisor.StatusExpired, Reason: "a lock was lost"}
 }
 
-// unlockWithOutcome releases l, whose locks have these names, and reports the outcome.
-func unlockWithOutcome(c *client.Client, l *client.Lock, names []string, o outcome) error {
-	if o.Status == 0 {
-		o = outcomeOfCheck(checkLocks(c, l, names))
+// unlockWithOutcome releases l, whose locks have these names, and reports the outcome. A success, and the end of a
+// minimum hold, both need proof that no lock was lost.
+func unlockWithOutcome(
+	ctx context.Context, c *client.Client, l *client.Lock, names []string, ended outcome, o client.UnlockOptions,
+) error {
+	var checkErr error
+	if ended.Status == 0 || o.EndHold {
+		began := time.Now()
+		checkErr = checkLocksThroughOutage(ctx, c, l, names, o.MaxOutage)
+		o.MaxOutage -= time.Since(began)
 	}
-	return l.UnlockWithStatus(o.Status, o.Reason)
+	if ended.Status == 0 {
+		ended = outcomeOfCheck(checkErr)
+	}
+	o.ExitStatus, o.Reason, o.EndHold = &ended.Status, ended.Reason, o.EndHold && checkErr == nil
+	return l.UnlockWith(ctx, o)
 }
 
 // outcomeOfCheck returns the outcome of work that has ended well, given the result of checkLocks.
@@ -55,6 +65,28 @@ func outcomeOfCheck(err error) outcome {
 	}
 	return outcome{}
 }
+
+// checkLocksThroughOutage retries checkLocks while no node serves it, until maxOutage is over or ctx is cancelled. It
+// leaves half of the locks' time for the release.
+func checkLocksThroughOutage(
+	ctx context.Context, c *client.Client, l *client.Lock, names []string, maxOutage time.Duration,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, min(maxOutage, l.Remaining()/2))
+	defer cancel()
+	for {
+		err := checkLocks(c, l, names)
+		if err == nil || errors.Is(err, client.ErrLost) || !isRetryable(err) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(lossCheckPause):
+		}
+	}
+}
+
+const lossCheckPause = time.Second
 
 // lossCheckTimeout bounds the time by which checkLocks delays a release. It outlasts an election.
 const lossCheckTimeout = 5 * time.Second

@@ -25,21 +25,20 @@ import (
 
 // The exit statuses of lockd run besides that of the command, as in timeout(1).
 const (
-	exitHeld       = 75  // others have the lock; EX_TEMPFAIL of sysexits.h
-	exitRunFailed  = 125 // lockd itself failed
-	exitNotStarted = 126 // the command cannot be executed
-	exitNotFound   = 127
-	exitBySignal   = supervisor.StatusSignaled // plus the number of the signal
+	exitAfterFailure = 1   // with --quiet, the hold of a failed run keeps this one out
+	exitHeld         = 75  // others have the lock; EX_TEMPFAIL of sysexits.h
+	exitRunFailed    = 125 // lockd itself failed
+	exitNotStarted   = 126 // the command cannot be executed
+	exitNotFound     = 127
+	exitBySignal     = supervisor.StatusSignaled // plus the number of the signal
 )
-
-// maxHold is the greatest TTL of a lease.
-const maxHold = 24 * time.Hour
 
 // runOptions are the flags of lockd run.
 type runOptions struct {
 	lockOptions
 	grace     time.Duration
 	hold      time.Duration
+	retryable bool
 	maxTime   timeValue
 	exclusive bool
 	close     bool
@@ -54,8 +53,12 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 		"`time` between SIGTERM and SIGKILL, and for processes that the command leaves behind to finish before "+
 			"SIGTERM; the default is capped at a quarter of --ttl")
 	f.DurationVar(&o.hold, "hold", 0,
-		"keep the lock for at least this `time` after the start, even if the command exits sooner; implies "+
-			"--no-wait; also spelled --min-hold")
+		"keep the lock for at least this `time` after the start, even if the command exits sooner; "+holdWaitHelp+
+			"; also spelled --min-hold")
+	f.BoolVar(&o.retryable, "retryable", false,
+		"give up the rest of --hold if the command exits with an error by itself, so that any host may repeat it")
+	f.BoolVarP(&o.isQuiet, "quiet", "q", false,
+		"print nothing if the lock is held; if a run that failed keeps it closed, say so and exit with 1")
 	f.Var(&o.maxTime, "max-time",
 		"stop the command after this `time`, such as 2h, or in seconds; the wait for the lock does not count; "+
 			"default: no limit")
@@ -135,23 +138,15 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 		return cli.Usagef("--max-time %v is less than 0", o.maxTime.Duration)
 	case o.exclusive && o.mode() != client.ModeExclusive:
 		return cli.Usagef("--exclusive excludes --shared, --limit and --pool")
+	case o.retryable && !flags.Changed("hold"):
+		return cli.Usagef("--retryable needs --hold; without it, any host may repeat the command anyway")
+	case o.retryable && o.close:
+		return cli.Usagef("--retryable excludes --close, which could leave a failed run working beside the next one")
 	}
 	if err := o.checkMinHold(flags, "hold", o.hold); err != nil {
 		return err
 	}
 	return o.lockOptions.check(names)
-}
-
-// checkMinHold checks the flag for client.Client.Hold. It implies --no-wait: a job that has waited would run twice.
-func (o *lockOptions) checkMinHold(flags *pflag.FlagSet, name string, hold time.Duration) error {
-	switch {
-	case hold < 0 || hold > maxHold:
-		return cli.Usagef("--%s %v is not from 0 to %v", name, hold, maxHold)
-	case hold > 0 && o.maxWait.Duration > 0:
-		return cli.Usagef("--%s and --wait exclude each other", name)
-	}
-	o.noWait = o.noWait || flags.Changed(name) && !o.maxWait.isSet
-	return nil
 }
 
 // supervise takes the locks, runs the command and releases the locks when nothing is left
@@ -170,6 +165,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		held, err = acquireUnlessCancelled(ctx, report, func(ctx context.Context) (*heldLocks, error) {
 			return o.takeLocks(ctx, c, outerRuns, names, report)
 		})
+		err = o.explainClosedLock(ctx, c, names, err)
 		return err
 	})
 	status, ended := 0, notStarted(exitRunFailed)
@@ -186,10 +182,7 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		report("if the newer run was cancelled, start it again; if the numbers have restarted, use lockd clear-rank")
 		return nil
 	case err != nil:
-		if o.heldExit == 0 && errors.Is(err, errNotBorrowable) && !errors.Is(err, supervisor.ErrBorrowed) {
-			report(err.Error()) // unlike a lock that is busy, this would skip the command every time
-		}
-		return o.lockError(err, exitRunFailed)
+		return o.refusalError(err, report)
 	default:
 		names = held.names
 		limits := supervisor.Limits{
@@ -210,10 +203,11 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 		}
 		if err != nil {
 			ended = notStarted(startStatus(err))
+			ended.IsOwnFailure = true
 		}
 	}
 	if held != nil { // also if a signal came together with the locks
-		if err := held.release(ended); err != nil {
+		if err := s.Finish(func(ctx context.Context) error { return held.release(ctx, ended) }); err != nil {
 			report(strings.TrimPrefix(err.Error(), "lockd: "))
 			if errors.Is(err, client.ErrLost) {
 				status = supervisor.StatusExpired
@@ -235,8 +229,10 @@ type heldLocks struct {
 	resources  []string
 	isBorrowed bool // from an outer lockd run
 	remaining  func() time.Duration
-	whyEnding  func() string       // explains an expiry
-	release    func(outcome) error // borrowed locks ignore the outcome, which the outer run reports
+	whyEnding  func() string // explains an expiry
+	// release stops waiting for the cluster when its context is cancelled. Borrowed locks ignore the outcome, which the
+	// outer run reports.
+	release func(context.Context, outcome) error
 }
 
 // takeLocks borrows the locks from an outer run, or acquires them.
@@ -263,9 +259,12 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 		return nil, err
 	}
 	names = o.grantedNames(l, names)
-	release := func(ended outcome) error { return unlockWithOutcome(c, l, names, ended) }
+	release := func(ctx context.Context, ended outcome) error {
+		unlock := client.UnlockOptions{EndHold: o.retryable && ended.IsOwnFailure, MaxOutage: o.maxOutage}
+		return unlockWithOutcome(ctx, c, l, names, ended, unlock)
+	}
 	if err := o.awaitRoomForGrace(l); err != nil {
-		return nil, cmp.Or(release(notStarted(exitRunFailed)), err)
+		return nil, cmp.Or(release(ctx, notStarted(exitRunFailed)), err)
 	}
 	cause := new(lossCause)
 	remaining := func() time.Duration { return o.remaining(l, cause) }

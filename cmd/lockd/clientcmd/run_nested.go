@@ -242,7 +242,7 @@ func (o *runOptions) borrowAll(inherited []*inheritedLock, wanted int) (_ *heldL
 	}()
 	whyEnding := func() string { return "the outer lockd run has lost the lock" }
 	held := &heldLocks{lease: lease, isBorrowed: true, whyEnding: whyEnding}
-	held.release = func(outcome) error {
+	held.release = func(context.Context, outcome) error {
 		giveBack()
 		return nil
 	}

@@ -1,0 +1,37 @@
+package clientcmd
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"lockd/cmd/lockd/cli"
+)
+
+const (
+	// maxHold is the greatest TTL of a lease.
+	maxHold = 24 * time.Hour
+	// maxHoldOutage bounds how late an outage can make a scheduled job.
+	maxHoldOutage = 5 * time.Minute
+
+	holdWaitHelp = "waits for no holder, but without -n it waits for the cluster, also to release: for half this time, " +
+		"from 10s to 5m"
+)
+
+// checkMinHold checks the flag for client.Client.Hold, and completes the options.
+//
+// A job with a minimum hold waits for no holder, because it would then run twice. It does wait for the cluster, or a
+// short outage would cancel it on all hosts. Half the hold leaves the other half for hosts that start late, so that even
+// a grant at the end of the wait falls into the hold of a run on another host.
+func (o *lockOptions) checkMinHold(flags *pflag.FlagSet, name string, hold time.Duration) error {
+	switch {
+	case hold < 0 || hold > maxHold:
+		return cli.Usagef("--%s %v is not from 0 to %v", name, hold, maxHold)
+	case hold > 0 && o.maxWait.Duration > 0:
+		return cli.Usagef("--%s and --wait exclude each other", name)
+	}
+	if flags.Changed(name) && !o.noWait && !o.maxWait.isSet {
+		o.noWait, o.maxOutage = true, min(hold/2, maxHoldOutage)
+	}
+	return nil
+}
