@@ -13,7 +13,7 @@ lockd run jobs/report -- ./report`,
 # Wait up to 10 minutes for the lock.
 lockd run -w 10m jobs/report -- ./report
 # Run once, even if several hosts start the job within an hour. Stop a run that hangs.
-lockd run --hold 1h --max-time 2h -E 0 nightly -- ./report
+lockd run --hold 1h --max-time 2h -q jobs/nightly -- ./report
 # Run at most three at a time.
 lockd run --limit 3 downloads -- ./download
 # Acquire any free GPU, or any free phone.
@@ -33,7 +33,7 @@ lockd hold --output json --limit 4 gpus`,
 set -e
 LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m production)
 export LOCKD_LEASE
-trap 'lockd release' EXIT
+trap 'lockd release --exit-status $?' EXIT
 trap 'exit 1' HUP INT TERM
 # Print the fencing token as well.
 lockd acquire --no-wait --output json jobs/report`,

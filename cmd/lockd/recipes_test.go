@@ -103,21 +103,28 @@ func (h *recipeHost) wantFree(lock string) {
 	}
 }
 
-// runOnTwoHosts runs a job on a host, and then on another one whose clock is late. The
-// second one has to end in silence, because cron would send its output by mail.
+// runOnTwoHosts runs a job on a host, and then on another one whose clock is late. The second one has to exit in
+// silence, because cron would send its output by mail. On the next night the job fails, and a restart has to say so.
 func (h *recipeHost) runOnTwoHosts(job string) {
 	h.t.Helper()
 	h.writeFile("report", "#!/bin/sh\necho written >> reports\n")
-	for range 2 {
-		if output := h.run(cli.ExitOK, job); output != "" {
+	for _, status := range []int{cli.ExitOK, 75} {
+		if output := h.run(status, job); output != "" {
 			h.t.Errorf("the host prints %q", output)
 		}
 	}
 	if reports := h.readFile("reports"); reports != "written\n" {
 		h.t.Errorf("reports: %q", reports)
 	}
-	h.run(cli.ExitOK, "lockd take nightly --now --reason 'the next night'")
-	h.wantFree("nightly")
+	const open = "lockd take jobs/nightly --reason retry --now"
+	h.run(cli.ExitOK, open)
+	h.writeFile("report", "#!/bin/sh\nexit 3\n")
+	h.run(3, job)
+	if output := h.run(1, job); !strings.Contains(output, "failed with status 3") {
+		h.t.Errorf("the restart prints %q", output)
+	}
+	h.run(cli.ExitOK, open)
+	h.run(3, job)
 }
 
 func TestCronRecipe(t *testing.T) {
@@ -136,6 +143,9 @@ func TestSystemdRecipe(t *testing.T) {
 	_, job, _ := strings.Cut(units[0], "\nExecStart=")
 	job, _, _ = strings.Cut(job, "\n")
 	h.runOnTwoHosts(h.withOwnPrograms(job))
+	if !strings.Contains(units[0], "\nSuccessExitStatus=75\n") {
+		t.Error("the unit fails on every host that is kept out")
+	}
 }
 
 // withOwnPrograms replaces the directories of the programs in a unit with that of the host.

@@ -151,7 +151,7 @@ func (s *site) scheduleJob(t *testing.T) {
 // requireJobIsSkipped checks that the job host reaches the cluster, and that the first run still keeps the job out.
 func (s *site) requireJobIsSkipped(t *testing.T) {
 	t.Helper()
-	if output := s.host2.runAsCron(s.cronJob); output != "" {
+	if output := s.host2.runAsCron(strings.TrimSpace(s.cronJob) + "; echo $?"); output != "75" {
 		t.Errorf("the second host ran the job, or makes cron send mail: %q", output)
 	}
 }
