@@ -43,13 +43,7 @@ func startExampleCluster(t *testing.T) *exampleCluster {
 	// With one data group, all locks have the same leader.
 	c := &exampleCluster{securedCluster: startSecuredCluster(t, proc.Options{NodeArgs: []string{"--groups", "1"}})}
 	c.token, _ = c.newToken("examples", "lock:jobs/*", "lock:hosts/*")
-	proc.Eventually(t, proc.Patience, "jobs has a leader", func() bool {
-		ring := c.askAsAdmin(c.Nodes[0], lockclient.Request{Method: "GET", Path: "/v1/cluster/ring?namespace=jobs"})
-		if name := ring.StringField("leader"); name != "" {
-			c.leader = c.Node(name)
-		}
-		return c.leader != nil
-	})
+	c.leader = c.awaitLeader("jobs")
 	return c
 }
 

@@ -66,6 +66,18 @@ func (s *securedCluster) askAsAdmin(n *proc.Node, r lockclient.Request) (a proc.
 	return a
 }
 
+// awaitLeader returns the node that leads the group of a namespace. The first node must be running.
+func (s *securedCluster) awaitLeader(namespace string) *proc.Node {
+	s.t.Helper()
+	var name string
+	proc.Eventually(s.t, proc.Patience, namespace+" has a leader", func() bool {
+		ring := lockclient.Request{Method: "GET", Path: "/v1/cluster/ring?namespace=" + namespace}
+		name = s.askAsAdmin(s.Nodes[0], ring).StringField("leader")
+		return name != ""
+	})
+	return s.Node(name)
+}
+
 // newToken makes a token with some rules.
 func (s *securedCluster) newToken(name string, rules ...string) (token, id string) {
 	s.t.Helper()
