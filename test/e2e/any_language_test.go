@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -37,6 +39,13 @@ token=${LOCKD_FENCING_TOKEN:-$2}
   while echo "$token" >>"$SITE/log" && [ ! -e "$DONE" ]; do sleep 0.5; done
 ) &
 wait
+`
+
+// politeWork logs its token when it starts, and again at SIGTERM. It then exits with 0.
+const politeWork = `#!/bin/sh
+trap 'echo "$LOCKD_FENCING_TOKEN" >>log; exit 0' TERM
+echo "$LOCKD_FENCING_TOKEN" >>log
+sleep 600 & wait
 `
 
 const javaWork = `
@@ -88,9 +97,9 @@ func replaceOnce(t *testing.T, text, old, replacement string) string {
 	return strings.Replace(text, old, replacement, 1)
 }
 
-// scriptExample has the shortest TTL that the page allows.
+// scriptExample has the shortest TTL that with-lock allows.
 func scriptExample(t *testing.T) example {
-	script := replaceOnce(t, manual.Blocks(t, "docs/any-language.md", "A shell script")[0].Text(), "ttl=30", "ttl=12")
+	script := replaceOnce(t, manual.Read(t, "deploy/with-lock"), "ttl=30", "ttl=12")
 	return example{name: "script", command: "dash with-lock jobs/$NAME migrate", lock: "jobs/$NAME",
 		files: map[string]string{"with-lock": script, "migrate": shellWork}}
 }
@@ -267,6 +276,9 @@ func TestHoldExamplesBesideChildren(t *testing.T) {
 	}
 }
 
+// variesByRun matches the variables that the test, the shell or with-lock sets for each run.
+var variesByRun = regexp.MustCompile(`^(DONE|LOCKD_ADDR|LOCKD_FENCING_TOKEN|SHLVL|_)=`)
+
 func TestShellScriptExample(t *testing.T) {
 	t.Parallel()
 	c := startExampleCluster(t)
@@ -291,6 +303,91 @@ func TestShellScriptExample(t *testing.T) {
 			}
 		}
 		s.start(withLock + "no-such-command").wantExit(127)
+		s.start(withLock + "true").wantSilentExit(0)
+		s.wantHistory("released 0", "released 127", "released 7", "released 7")
+	})
+	// Each word of the script is exported, so each of its variables is.
+	run("environment", func(t *testing.T, s *exampleSite) {
+		var exported []string
+		for _, word := range regexp.MustCompile(`\b[a-z][a-z_]*\b`).FindAllString(script.files["with-lock"], -1) {
+			exported = append(exported, word+"=the caller's \"$"+word+"\"\n")
+		}
+		for _, shell := range []string{"dash", "bash", "bash --posix", "env SHELLOPTS=hashall UID=1 bash --posix"} {
+			environment := func(command string) []string {
+				r := s.start(shell+" "+command, exported...)
+				r.wantExit(0)
+				return slices.DeleteFunc(strings.Split(r.output(), "\x00"), variesByRun.MatchString)
+			}
+			want, got := environment("-c 'env -0'"), environment("with-lock jobs/$NAME env -0")
+			for _, variable := range got {
+				if !slices.Contains(want, variable) {
+					t.Errorf("under %s, the command has %q", shell, variable)
+				}
+			}
+			if len(got) != len(want) {
+				t.Errorf("under %s, the command has %d variables, want %d", shell, len(got), len(want))
+			}
+		}
+	})
+	run("another-user", func(t *testing.T, s *exampleSite) {
+		for _, name := range []string{"su", "sudo", "doas", "runuser", "pkexec", "run0"} {
+			s.write(name, "#!/bin/sh\necho 1 >>log\n")
+			for _, command := range []string{name, "$SITE/" + name, "env A=b nice " + name} {
+				s.start(withLock+command+" true").wantFailure(125, "put "+name+" in front")
+			}
+		}
+		s.wantHolders(0)
+		s.wantHistory()
+		s.start(withLock + "test sudo").wantSilentExit(0)
+	})
+	run("options", func(t *testing.T, s *exampleSite) {
+		for _, options := range []string{"--ttl 11", "--ttl 30s", "--ttl 030", "--wait -1", "--wait ''", "--hold 1"} {
+			s.start("dash with-lock "+options+" jobs/$NAME migrate").wantFailure(125, strings.Fields(options)[0])
+		}
+		holder := s.start("dash with-lock --ttl 600 jobs/$NAME migrate")
+		s.awaitWork()
+		if left := s.state().Body["holders"].([]any)[0].(map[string]any)["expires_in_ms"].(float64); left < 300_000 {
+			t.Errorf("the lock expires in %v ms", left)
+		}
+		holder.finish()
+		holder.wantExit(0)
+	})
+	run("stopped-command-exits-with-0", func(t *testing.T, s *exampleSite) {
+		s.write("polite", politeWork)
+		holder := s.start(withLock + "polite")
+		s.awaitWork()
+		holder.signalGroup(syscall.SIGTERM)
+		holder.wantExit(143)
+		s.wantHistory("released 143")
+	})
+	// The script wakes up after the timer has stopped the command, and before the lease expires.
+	run("timer-stops-command", func(t *testing.T, s *exampleSite) {
+		s.write("polite", politeWork)
+		holder := s.start(withLock + "polite")
+		proc.Eventually(t, proc.Patience, "a renewal", func() bool { return holder.gateway.keepalives.Load() > 1 })
+		holder.signalGroup(syscall.SIGSTOP)
+		proc.Eventually(t, proc.Patience, "the command stops", func() bool { return len(s.tokens()) == 2 })
+		holder.signalGroup(syscall.SIGCONT)
+		holder.wantExit(124)
+		history := c.ask(t, lockclient.Request{Method: "GET", Path: s.path() + "/history"}).RequireStatus(t, 200)
+		if success, exists := history.Body["last_success_at"]; exists {
+			t.Errorf("the history has a success at %v", success)
+		}
+	})
+	// No keepalive notices the loss, because the command exits first.
+	run("lost-at-the-end", func(t *testing.T, s *exampleSite) {
+		holder := s.start("dash with-lock --ttl 600 jobs/$NAME migrate")
+		s.awaitWork()
+		force := lockclient.Request{Method: "POST", Path: s.path() + "/force-release", Body: m{"reason": "test"}}
+		c.ask(t, force).RequireStatus(t, 200)
+		holder.finish()
+		holder.wantFailure(124, "lost the lock")
+		s.wantHistory("forced")
+	})
+	run("child-finishes-soon", func(t *testing.T, s *exampleSite) {
+		s.start(`dash with-lock --ttl 600 jobs/$NAME sh -c '{ sleep 1; echo 1 >>log; } &'`).wantSilentExit(0)
+		s.wantHolders(1)
+		s.wantHistory("released 0")
 	})
 	run("refused", func(t *testing.T, s *exampleSite) {
 		s.start("dash with-lock forbidden/$NAME migrate").wantExit(125)
@@ -329,6 +426,7 @@ func TestShellScriptExample(t *testing.T) {
 	run("child-left-behind", func(t *testing.T, s *exampleSite) {
 		s.start(withLock + `sh -c 'migrate & until [ -s log ]; do sleep 0.1; done'`).wantExit(0)
 		s.wantNoWork()
+		s.wantHistory("released 143")
 	})
 	for name, signal := range map[string]syscall.Signal{"interrupt": syscall.SIGINT, "terminate": syscall.SIGTERM} {
 		run(name, func(t *testing.T, s *exampleSite) {
@@ -342,6 +440,7 @@ func TestShellScriptExample(t *testing.T) {
 			}
 			s.wantHolders(1)
 			s.wantNoWork()
+			s.wantHistory(fmt.Sprint("released ", 128+int(signal)))
 		})
 	}
 	run("forced-release", func(t *testing.T, s *exampleSite) {
@@ -373,6 +472,7 @@ func TestShellScriptExample(t *testing.T) {
 		r := s.start(script.command)
 		r.finish()
 		r.wantExit(0)
+		s.wantHistory("released 0")
 		lost, _ := r.gateway.lostResponses.Load("acquire")
 		if want := fmt.Sprintf(`"token":%d,`, s.tokens()[0]); !strings.Contains(fmt.Sprint(lost), want) {
 			t.Errorf("the work has %s, but the first grant was %s", want, lost)
@@ -391,8 +491,7 @@ func TestShellScriptExample(t *testing.T) {
 	run("patience", func(t *testing.T, s *exampleSite) {
 		holder := s.start(script.command)
 		s.awaitWork()
-		s.write("impatient", replaceOnce(t, script.files["with-lock"], "patience=1800", "patience=0"))
-		s.start("dash impatient jobs/$NAME migrate").wantExit(75)
+		s.start("dash with-lock --wait 0 jobs/$NAME migrate").wantExit(75)
 		holder.finish()
 		holder.wantExit(0)
 		s.wantHolders(1)

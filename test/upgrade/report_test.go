@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"lockd/api"
 	"lockd/client"
+	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 )
 
@@ -78,6 +80,47 @@ func TestReportsAtAnOlderNode(t *testing.T) {
 					}
 				}
 			}
+		}
+	}
+}
+
+// with-lock releases without its report. The scheduled job must not release without its delay, so it fails, and its
+// TTL keeps others out.
+func TestScriptsAtAnOlderNode(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, "--groups", "1")
+	c.start(v050.binary(t), c.Nodes...)
+	c.awaitFormat(v050.format)
+	current := client.New(c.Nodes[0].URL)
+	defer current.Close()
+	job := strings.Replace(manual.Blocks(t, "docs/any-language.md", "A scheduled job")[0].Text(), "./report", "true", 1)
+
+	for _, tt := range []struct {
+		lock    string
+		args    []string
+		status  int
+		message string
+		isHeld  bool
+	}{
+		{"wrapped", []string{filepath.Join(manual.Root(t), "deploy/with-lock"), "jobs/wrapped", "false"}, 1, "", false},
+		{"nightly", []string{"-c", job}, 125, "is not a query parameter", true},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		cmd := exec.CommandContext(ctx, "sh", tt.args...)
+		cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
+		cmd.Env = append(cmd.Env, "LOCKD_ADDR="+c.Nodes[0].URL)
+		output, err := cmd.CombinedOutput()
+		hasMessage := strings.Contains(string(output), tt.message) && (len(output) == 0) == (tt.message == "")
+		if cmd.ProcessState.ExitCode() != tt.status || !hasMessage {
+			t.Errorf("%s: %v with the output %q, want status %d and %q", tt.lock, err, output, tt.status, tt.message)
+		}
+		var state api.LockState
+		if err := current.Do(ctx, client.Request{Lock: api.LockName{Namespace: "jobs", Lock: tt.lock}}, &state); err != nil {
+			t.Fatal(err)
+		}
+		if state.Held != tt.isHeld {
+			t.Errorf("%s is held: %v, want %v", tt.lock, state.Held, tt.isHeld)
 		}
 	}
 }
