@@ -199,6 +199,9 @@ func TestAnyLanguageExamples(t *testing.T) {
 		rival.wantExit(0)
 		rival.site.wantHolders(2)
 		rival.site.wantFree()
+		if !strings.HasPrefix(rival.site.name, "ansible") {
+			rival.site.wantHistory("released 0", "released 0")
+		}
 	}
 	for _, holder := range doomed {
 		if strings.HasSuffix(holder.site.name, "-cut") && holder.awaitExit() == 0 {
@@ -273,6 +276,27 @@ func TestHoldExamplesBesideChildren(t *testing.T) {
 			s.wantNoWork()
 			s.wantHolders(2)
 		})
+	}
+}
+
+func TestHoldExamplesReportAFailure(t *testing.T) {
+	t.Parallel()
+	c := startExampleCluster(t)
+	examples := holdExamples(t)
+	for _, tt := range []struct {
+		example
+		file, step, failure string
+	}{
+		{examples[0], "Nightly.java", "hasWorked = true;", "if (token > 0) throw new Exception();"},
+		{examples[1], "nightly.php", "self::$hasWorked = true;", "throw new Exception();"},
+		{examples[2], "nightly.rb", "@has_worked = true", "raise"},
+	} {
+		s := c.newSite(t, tt.example, "fails")
+		s.edit(tt.file, tt.step, tt.failure)
+		if s.start(tt.command, "STEP_MS=0").awaitExit() == 0 {
+			t.Errorf("%s reports success", s.name)
+		}
+		s.wantHistory("released 1")
 	}
 }
 
