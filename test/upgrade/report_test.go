@@ -116,7 +116,8 @@ func TestScriptsAtAnOlderNode(t *testing.T) {
 			t.Errorf("%s: %v with the output %q, want status %d and %q", tt.lock, err, output, tt.status, tt.message)
 		}
 		var state api.LockState
-		if err := current.Do(ctx, client.Request{Lock: api.LockName{Namespace: "jobs", Lock: tt.lock}}, &state); err != nil {
+		read := client.Request{Lock: api.LockName{Namespace: "jobs", Lock: tt.lock}}
+		if err := current.Do(ctx, read, &state); err != nil {
 			t.Fatal(err)
 		}
 		if state.Held != tt.isHeld {
