@@ -1,5 +1,5 @@
-# Alerts for the nodes that Prometheus scrapes as the job "lockd". If there are several clusters, give each target the
-# label cluster. Every rule keeps job and cluster apart.
+# Alerts for the nodes that Prometheus scrapes as the job "lockd" or "PREFIX/lockd". If there are several clusters, give
+# each its own prefix, or its targets the label cluster. Every rule keeps job and cluster apart.
 #
 # severity is "page" if clients notice the trouble now, and "ticket" if there are days left to remove it. No alert
 # fires when the nodes are restarted one after the other.
@@ -15,15 +15,17 @@ groups:
   - name: lockd
     rules:
       # The number of targets of each cluster. A cluster that has lost them all has 0 for a day, and is then forgotten
-      # with all its alerts. Targets that have only been given the label cluster are not lost. The nodes of other jobs
-      # count while they respond.
+      # with all its alerts. Targets that have only been given the label cluster or a prefix are not lost. The nodes of
+      # other jobs count while they respond.
       - record: cluster:up:targets
         expr: |
-          count by (job, cluster) (up{job="lockd"})
-          or 0 * group by (job, cluster) (last_over_time(up{job="lockd"}[1d]))
-            unless on (job, cluster) (last_over_time(up{job="lockd", cluster=""}[1d])
-              and on (job, instance) last_over_time(up{job="lockd", cluster!=""}[1d]))
-          or 0 * absent_over_time(up{job="lockd"}[1d])
+          count by (job, cluster) (up{job=~"(.+/)?lockd"})
+          or 0 * group by (job, cluster) (last_over_time(up{job=~"(.+/)?lockd"}[1d]))
+            unless on (job, cluster) (last_over_time(up{job=~"(.+/)?lockd", cluster=""}[1d])
+              and on (job, instance) last_over_time(up{job=~"(.+/)?lockd", cluster!=""}[1d]))
+            unless on (job, cluster) (last_over_time(up{job="lockd"}[1d])
+              and on (namespace, instance) last_over_time(up{job=~".+/lockd"}[1d]))
+          or 0 * label_replace(absent_over_time(up{job=~"(.+/)?lockd"}[1d]), "job", "lockd", "", "")
           or count by (job, cluster) (lockd_node_info)
 
       # The number of members, as the nodes have last reported it.
@@ -36,9 +38,9 @@ groups:
       # Nodes that report nothing: failing targets, and former targets while there are more members than targets.
       - record: instance:up:silent
         expr: |
-          up{job="lockd"} == 0
-          or (last_over_time(up{job="lockd"}[5m]) or instance:up:silent)
-            unless on (job, cluster, instance) up{job="lockd"}
+          up{job=~"(.+/)?lockd"} == 0
+          or (last_over_time(up{job=~"(.+/)?lockd"}[5m]) or instance:up:silent)
+            unless on (job, cluster, instance) up{job=~"(.+/)?lockd"}
             and on (job, cluster) cluster:lockd_node_info:members > cluster:up:targets
 
       # Groups for which no leader reports. The last lines forget a group or a cluster that was removed.
@@ -71,8 +73,9 @@ groups:
 
       - record: cluster:up:minority
         expr: |
-          sum by (job, cluster) (up{job="lockd"}) <= cluster:up:targets / 2
-          or (sum by (job, cluster) (up{job="lockd"}) or cluster:up:targets) <= cluster:lockd_node_info:members / 2
+          sum by (job, cluster) (up{job=~"(.+/)?lockd"}) <= cluster:up:targets / 2
+          or (sum by (job, cluster) (up{job=~"(.+/)?lockd"}) or cluster:up:targets)
+            <= cluster:lockd_node_info:members / 2
             and cluster:up:minority
       - alert: LockdNoMajority
         expr: cluster:up:minority
@@ -161,7 +164,7 @@ groups:
 
       - record: instance:up:down
         expr: |
-          up{job="lockd"} == 0
+          up{job=~"(.+/)?lockd"} == 0
           or instance:up:down and on (job, cluster, instance) instance:up:silent
       - alert: LockdNodeDown
         expr: instance:up:down
@@ -178,7 +181,8 @@ groups:
         expr: |
           group by (job, cluster, peer) (lockd_peer_connected)
             unless on (job, cluster, peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
-            and on (job, cluster) cluster:lockd_node_info:members > count by (job, cluster) (up{job="lockd"})
+            and on (job, cluster) cluster:lockd_node_info:members
+              > count by (job, cluster) (up{job=~"(.+/)?lockd"})
           or peer:lockd_node_info:missing and on (job, cluster) cluster:up:targets
             unless on (job, cluster) lockd_node_info
       - alert: LockdNodeMissing
@@ -399,7 +403,8 @@ groups:
       - record: instance:lockd_store_free_bytes:low
         expr: |
           lockd_store_free_bytes < 2 * 1024 * 1024 * 1024
-          or instance:lockd_store_free_bytes:low and on (job, cluster, instance) (up{job="lockd"} or instance:up:silent)
+          or instance:lockd_store_free_bytes:low
+            and on (job, cluster, instance) (up{job=~"(.+/)?lockd"} or instance:up:silent)
             unless lockd_store_free_bytes >= 0
       - alert: LockdDiskFull
         expr: instance:lockd_store_free_bytes:low

@@ -568,3 +568,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdTableNearlyFull",alertstate="firing",group="1",severity="ticket",table="keys",job="lockd"}', value: 1}
           - {labels: 'ALERTS{alertname="LockdTableNearlyFull",alertstate="firing",instance="n2",severity="ticket",table="memory",job="lockd"}', value: 1}
+
+  - name: the job of one installation gets a prefix, and another installation vanishes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="lockd",cluster="a",namespace="a",instance="lockd-0"}', values: "1x2 stale"}
+      - {series: 'up{job="a/lockd",namespace="a",instance="lockd-0"}', values: "_x3 1x10"}
+      - {series: 'up{job="lockd",cluster="b",namespace="b",instance="lockd-0"}', values: "1x2 stale"}
+      - {series: 'up{job="c/lockd",namespace="c",instance="lockd-0"}', values: "1x2 stale"}
+    promql_expr_test:
+      - expr: count by (alertname, job, cluster) (count_over_time(ALERTS[12m]))
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="LockdAllNodesMissing",job="lockd",cluster="b"}', value: 2} # pending and firing
+          - {labels: '{alertname="LockdAllNodesMissing",job="c/lockd"}', value: 2}

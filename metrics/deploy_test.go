@@ -94,11 +94,12 @@ var dropsLabels = regexp.MustCompile(
 		`\((job, cluster\b)?`)
 
 func TestEveryRuleKeepsClustersApart(t *testing.T) {
-	// This is how cluster:up:targets finds the targets that were given the label.
-	const acrossClusters = `and on (job, instance) last_over_time(up{job="lockd", cluster!=""}`
+	// This is how cluster:up:targets finds the targets that were given the label, or a prefix.
+	const acrossClusters = `and on (job, instance) last_over_time(up{job=~"(.+/)?lockd", cluster!=""}`
+	const acrossJobs = `and on (namespace, instance) last_over_time(up{job=~".+/lockd"}`
 	// A name that no cluster reports belongs to none.
 	const inNoCluster = `or on () vector(0)`
-	exceptions := strings.NewReplacer(acrossClusters, "", inNoCluster, "")
+	exceptions := strings.NewReplacer(acrossClusters, "", acrossJobs, "", inNoCluster, "")
 	for _, r := range readRules(t, rulesFile, examplesFile) {
 		for _, match := range dropsLabels.FindAllStringSubmatch(exceptions.Replace(r.Expr), -1) {
 			if match[1] == "" || strings.HasPrefix(match[0], "ignoring") || strings.Contains(match[0], "without") {

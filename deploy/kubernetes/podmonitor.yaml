@@ -8,7 +8,6 @@ metadata:
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: lockd}
-  jobLabel: app.kubernetes.io/name # the alerts expect the job "lockd"
   podMetricsEndpoints:
     - port: rest
       scheme: https
@@ -22,6 +21,6 @@ spec:
       relabelings:
         # A replaced pod keeps its name, but not its address.
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
-        # This takes precedence over an external label "cluster". If several Kubernetes clusters write to one store,
-        # add a prefix, such as replacement: "east-$1".
-        - {sourceLabels: [__meta_kubernetes_namespace], targetLabel: cluster}
+        # The job keeps installations apart, and the alerts expect this form. A label "cluster" would replace
+        # Prometheus's external label of that name.
+        - {sourceLabels: [__meta_kubernetes_namespace], targetLabel: job, replacement: $1/lockd}

@@ -2,14 +2,17 @@
 #
 # It needs the Prometheus Operator. Apply it once for each Prometheus, however many lockd clusters that scrapes: a
 # second copy would record the same time series. docs/install.md names the label that Prometheus may select it by.
+#
+# An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
+# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie does not, because its namespace is lockd's.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: lockd
   labels: {app.kubernetes.io/name: lockd}
 spec:
-  # Alerts for the nodes that Prometheus scrapes as the job "lockd". If there are several clusters, give each target the
-  # label cluster. Every rule keeps job and cluster apart.
+  # Alerts for the nodes that Prometheus scrapes as the job "lockd" or "PREFIX/lockd". If there are several clusters, give
+  # each its own prefix, or its targets the label cluster. Every rule keeps job and cluster apart.
   #
   # severity is "page" if clients notice the trouble now, and "ticket" if there are days left to remove it. No alert
   # fires when the nodes are restarted one after the other.
@@ -25,15 +28,17 @@ spec:
     - name: lockd
       rules:
         # The number of targets of each cluster. A cluster that has lost them all has 0 for a day, and is then forgotten
-        # with all its alerts. Targets that have only been given the label cluster are not lost. The nodes of other jobs
-        # count while they respond.
+        # with all its alerts. Targets that have only been given the label cluster or a prefix are not lost. The nodes of
+        # other jobs count while they respond.
         - record: cluster:up:targets
           expr: |
-            count by (job, cluster) (up{job="lockd"})
-            or 0 * group by (job, cluster) (last_over_time(up{job="lockd"}[1d]))
-              unless on (job, cluster) (last_over_time(up{job="lockd", cluster=""}[1d])
-                and on (job, instance) last_over_time(up{job="lockd", cluster!=""}[1d]))
-            or 0 * absent_over_time(up{job="lockd"}[1d])
+            count by (job, cluster) (up{job=~"(.+/)?lockd"})
+            or 0 * group by (job, cluster) (last_over_time(up{job=~"(.+/)?lockd"}[1d]))
+              unless on (job, cluster) (last_over_time(up{job=~"(.+/)?lockd", cluster=""}[1d])
+                and on (job, instance) last_over_time(up{job=~"(.+/)?lockd", cluster!=""}[1d]))
+              unless on (job, cluster) (last_over_time(up{job="lockd"}[1d])
+                and on (namespace, instance) last_over_time(up{job=~".+/lockd"}[1d]))
+            or 0 * label_replace(absent_over_time(up{job=~"(.+/)?lockd"}[1d]), "job", "lockd", "", "")
             or count by (job, cluster) (lockd_node_info)
 
         # The number of members, as the nodes have last reported it.
@@ -46,9 +51,9 @@ spec:
         # Nodes that report nothing: failing targets, and former targets while there are more members than targets.
         - record: instance:up:silent
           expr: |
-            up{job="lockd"} == 0
-            or (last_over_time(up{job="lockd"}[5m]) or instance:up:silent)
-              unless on (job, cluster, instance) up{job="lockd"}
+            up{job=~"(.+/)?lockd"} == 0
+            or (last_over_time(up{job=~"(.+/)?lockd"}[5m]) or instance:up:silent)
+              unless on (job, cluster, instance) up{job=~"(.+/)?lockd"}
               and on (job, cluster) cluster:lockd_node_info:members > cluster:up:targets
 
         # Groups for which no leader reports. The last lines forget a group or a cluster that was removed.
@@ -73,7 +78,9 @@ spec:
         - alert: LockdNoLeader
           expr: group:lockd_group_has_leader:none
           for: 1m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.group }}Group {{ . }}{{ else }}A group{{ end }} of lockd has no leader"
             description: "{{ with $labels.group }}No node knows a leader of group {{ . }}{{ else }}All replicas of {{ $value }} groups are down{{ end }}: all requests that need it fail."
@@ -81,13 +88,16 @@ spec:
 
         - record: cluster:up:minority
           expr: |
-            sum by (job, cluster) (up{job="lockd"}) <= cluster:up:targets / 2
-            or (sum by (job, cluster) (up{job="lockd"}) or cluster:up:targets) <= cluster:lockd_node_info:members / 2
+            sum by (job, cluster) (up{job=~"(.+/)?lockd"}) <= cluster:up:targets / 2
+            or (sum by (job, cluster) (up{job=~"(.+/)?lockd"}) or cluster:up:targets)
+              <= cluster:lockd_node_info:members / 2
               and cluster:up:minority
         - alert: LockdNoMajority
           expr: cluster:up:minority
           for: 1m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Half or more of the lockd nodes are down"
             description: "The cluster needs a majority of its nodes. Nodes that respond: {{ $value }}."
@@ -119,7 +129,9 @@ spec:
         - alert: LockdAcquiresFail
           expr: cluster:lockd_acquire_results_total:failing
           for: 5m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd acquires are failing"
             description: "About {{ $value | printf \"%.0f\" }} recent acquires have failed, because lockd was full, overloaded or unavailable."
@@ -142,7 +154,9 @@ spec:
         - alert: LockdRenewalsFail
           expr: cluster:lockd_renewal_results_total:failing
           for: 5m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd renewals are failing"
             description: "{{ $value | humanizePercentage }} of all renewals fail. Holders that cannot renew stop their jobs."
@@ -163,7 +177,9 @@ spec:
         - alert: LockdCallersRefused
           expr: result:lockd_acquire_results_total:refused
           for: 3m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd refuses its callers' requests"
             description: "About {{ $value | printf \"%.0f\" }} acquires or renewals were {{ $labels.result }} within 5 minutes."
@@ -171,12 +187,14 @@ spec:
 
         - record: instance:up:down
           expr: |
-            up{job="lockd"} == 0
+            up{job=~"(.+/)?lockd"} == 0
             or instance:up:down and on (job, cluster, instance) instance:up:silent
         - alert: LockdNodeDown
           expr: instance:up:down
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} is down"
             description: "{{ $labels.instance }} does not respond. The cluster tolerates fewer failures."
@@ -188,13 +206,16 @@ spec:
           expr: |
             group by (job, cluster, peer) (lockd_peer_connected)
               unless on (job, cluster, peer) label_replace(lockd_node_info, "peer", "$1", "node", "(.*)")
-              and on (job, cluster) cluster:lockd_node_info:members > count by (job, cluster) (up{job="lockd"})
+              and on (job, cluster) cluster:lockd_node_info:members
+                > count by (job, cluster) (up{job=~"(.+/)?lockd"})
             or peer:lockd_node_info:missing and on (job, cluster) cluster:up:targets
               unless on (job, cluster) lockd_node_info
         - alert: LockdNodeMissing
           expr: peer:lockd_node_info:missing
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.peer }} is missing from Prometheus's targets"
             description: "{{ $labels.peer }} is a member of the cluster, but nothing scrapes it. It may be gone."
@@ -203,7 +224,9 @@ spec:
         - alert: LockdAllNodesMissing
           expr: cluster:up:targets == 0
           for: 3m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Prometheus has no lockd node to scrape"
             description: "The job {{ $labels.job }} has no targets{{ with $labels.cluster }} in {{ . }}{{ end }}. The cluster may be gone, and no other alert can tell."
@@ -216,7 +239,9 @@ spec:
         - alert: LockdElections
           expr: group:lockd_group_term:unstable
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Group {{ $labels.group }} of lockd keeps changing its leader"
             description: "There were {{ $value | humanize }} elections in group {{ $labels.group }} within 15 minutes. Each one briefly stalls the group."
@@ -235,7 +260,9 @@ spec:
         - alert: LockdPeerUnreachable
           expr: instance_peer:lockd_peer_connected:broken
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd node {{ $labels.instance }} cannot reach {{ $labels.peer }}"
             description: "{{ $labels.instance }} lost its connection to {{ $labels.peer }} while both nodes were up."
@@ -248,7 +275,9 @@ spec:
         - alert: LockdDiskStalled
           expr: instance:lockd_disk_stall_seconds:long
           for: 1m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The disk of lockd node {{ $labels.instance }} has stalled"
             description: "{{ $labels.instance }} has waited {{ $value | humanizeDuration }} for its disk."
@@ -273,7 +302,9 @@ spec:
         - alert: LockdSlowDisk
           expr: instance:lockd_fsync_duration_seconds:slow
           for: 10m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The disk of lockd node {{ $labels.instance }} is slow"
             description: "One in a hundred writes of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer, and changes of locks wait for it."
@@ -314,7 +345,9 @@ spec:
         - alert: LockdMultilockStuck
           expr: group:lockd_oldest_intent_seconds:long
           for: 1m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}A multi-lock blocks locks in group {{ $labels.group }} of lockd"
             description: "Locks in group {{ $labels.group }} have been reserved for {{ $value | humanizeDuration }}, and nobody can take them."
@@ -334,7 +367,9 @@ spec:
         - alert: LockdLongWait
           expr: group:lockd_oldest_job_wait_seconds:long
           for: 1m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}A client has waited long for a lock in group {{ $labels.group }} of lockd"
             description: "The oldest request in group {{ $labels.group }} has waited for {{ $value | humanizeDuration }}."
@@ -349,7 +384,9 @@ spec:
         - alert: LockdDeadlock
           expr: cluster:lockd_deadlocks:found
           for: 1m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd clients are deadlocked"
             description: "There are {{ $value }} cycles of leases that wait for each other's locks. None can continue, unless one lease serves several jobs."
@@ -366,7 +403,9 @@ spec:
         - alert: LockdNoBackup
           expr: cluster:lockd_last_backup_timestamp_seconds:old
           for: 1h
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}lockd has no recent backup"
             description: "{{ if $value }}The last complete backup was made at {{ $value | humanizeTimestamp }}.{{ else }}There has never been a complete backup.{{ end }}"
@@ -381,7 +420,9 @@ spec:
         - alert: LockdCertificateExpires
           expr: instance_use:lockd_tls_certificate_expires_seconds:soon - time()
           for: 1h
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}A certificate of lockd node {{ $labels.instance }} expires soon"
             description: "The certificate of {{ $labels.instance }} for {{ $labels.use }} {{ if gt $value 0.0 }}is valid for {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}."
@@ -399,7 +440,9 @@ spec:
         - alert: LockdTokenExpires
           expr: cluster:lockd_access_token_expires_seconds:soon - time()
           for: 1h
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}A lockd access token expires soon"
             description: "A caller's last token {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}. lockd access list shows which."
@@ -409,12 +452,15 @@ spec:
         - record: instance:lockd_store_free_bytes:low
           expr: |
             lockd_store_free_bytes < 2 * 1024 * 1024 * 1024
-            or instance:lockd_store_free_bytes:low and on (job, cluster, instance) (up{job="lockd"} or instance:up:silent)
+            or instance:lockd_store_free_bytes:low
+              and on (job, cluster, instance) (up{job=~"(.+/)?lockd"} or instance:up:silent)
               unless lockd_store_free_bytes >= 0
         - alert: LockdDiskFull
           expr: instance:lockd_store_free_bytes:low
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The disk of lockd node {{ $labels.instance }} is almost full"
             description: "{{ $value | humanize1024 }}B are left on {{ $labels.instance }}. The node exits when the disk is full."
@@ -430,7 +476,9 @@ spec:
         - alert: LockdTableNearlyFull
           expr: table:lockd_table_usage_ratio:high
           for: 5m
-          labels: {severity: ticket}
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.group }}Group {{ . }}{{ else }}Node {{ $labels.instance }}{{ end }} of lockd is nearly full"
             description: "It uses {{ $value | humanizePercentage }} of its limit for {{ $labels.table }}. At the limit it refuses new work."
@@ -444,7 +492,9 @@ spec:
         - alert: LockdMemoryBudgetFull
           expr: instance:lockd_node_budget_full:recent
           for: 5m
-          labels: {severity: page}
+          labels:
+            severity: page
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
           annotations:
             summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}The memory budget of lockd node {{ $labels.instance }} is used up"
             description: "{{ $labels.instance }} has reached --max-node-bytes. Its larger groups refuse new locks and leases."

@@ -3,6 +3,7 @@ package docs
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -13,6 +14,9 @@ const prometheusRuleHead = `# "make docs" generates this file from deploy/lockd.
 #
 # It needs the Prometheus Operator. Apply it once for each Prometheus, however many lockd clusters that scrapes: a
 # second copy would record the same time series. docs/install.md names the label that Prometheus may select it by.
+#
+# An AlertmanagerConfig gets only the alerts of its own namespace. So alerts take that label from their job, which
+# podmonitor.yaml names NAMESPACE/lockd. LockdHoldersDie does not, because its namespace is lockd's.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -21,11 +25,29 @@ metadata:
 spec:
 `
 
+var alertLabels = regexp.MustCompile(`(?m)^( +)labels: \{(severity: \w+)\}$`)
+
+const labelsWithNamespace = `${1}labels:
+${1}  ${2}
+${1}  namespace: '{{ or $$labels.namespace (reReplaceAll "^(.+)/lockd$$|.*" "$$1" $$labels.job) }}'`
+
+// addNamespaces gives alerts the Kubernetes namespace. It skips those by lockd's namespace: if one of these had the
+// same name, two alerts would have equal labels, which fails the rule.
+func addNamespaces(rules string) string {
+	alerts := strings.SplitAfter(rules, "- alert: ")
+	for i, alert := range alerts {
+		if !strings.Contains(alert, "expr: namespace:") {
+			alerts[i] = alertLabels.ReplaceAllString(alert, labelsWithNamespace)
+		}
+	}
+	return strings.Join(alerts, "")
+}
+
 func TestGeneratedPrometheusRule(t *testing.T) {
 	const file = "deploy/kubernetes/prometheusrule.yaml"
 	var want strings.Builder
 	want.WriteString(prometheusRuleHead)
-	for line := range strings.Lines(manual.Read(t, "deploy/lockd.rules.yml")) {
+	for line := range strings.Lines(addNamespaces(manual.Read(t, "deploy/lockd.rules.yml"))) {
 		if line != "\n" {
 			want.WriteString("  ")
 		}

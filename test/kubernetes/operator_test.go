@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -25,7 +26,7 @@ func TestKustomizationNeedsNoOperator(t *testing.T) {
 	}
 }
 
-// Installations in two namespaces have the same job and the same names of pods.
+// Installations in two namespaces have the same names of pods. The label cluster belongs to whoever runs Prometheus.
 func TestPodMonitorKeepsNamespacesApart(t *testing.T) {
 	var monitor struct {
 		Spec struct {
@@ -44,12 +45,12 @@ func TestPodMonitorKeepsNamespacesApart(t *testing.T) {
 	for _, r := range monitor.Spec.PodMetricsEndpoints[0].Relabelings {
 		sources[r.TargetLabel] = strings.Join(r.SourceLabels, ";")
 	}
-	if got := sources["cluster"]; got != "__meta_kubernetes_namespace" {
-		t.Errorf("the label cluster comes from %q", got)
+	if _, setsCluster := sources["cluster"]; setsCluster || sources["job"] != "__meta_kubernetes_namespace" {
+		t.Errorf("the labels come from %v", sources)
 	}
 }
 
-// The generator only indents text, so this checks that the result means the same.
+// The generator only edits text, so this checks that the result means the same, apart from the alerts' namespace.
 func TestPrometheusRuleHasTheRules(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(manifests, "../lockd.rules.yml"))
 	if err != nil {
@@ -58,7 +59,8 @@ func TestPrometheusRuleHasTheRules(t *testing.T) {
 	var rules any
 	decodeStrictly(t, text, &rules)
 	var object map[string]any
-	decodeStrictly(t, readFile(t, "prometheusrule.yaml"), &object)
+	namespaceLabel := regexp.MustCompile(`(?m)^ +namespace: '.*'\n`)
+	decodeStrictly(t, namespaceLabel.ReplaceAll(readFile(t, "prometheusrule.yaml"), nil), &object)
 	if object["kind"] != "PrometheusRule" || !reflect.DeepEqual(object["spec"], rules) {
 		t.Error("prometheusrule.yaml differs from lockd.rules.yml; run: make docs")
 	}
