@@ -103,10 +103,12 @@ func TestAnyLockNameIsSafeInTheQueries(t *testing.T) {
 		value := 1 << i
 		sum += value
 		for _, cluster := range []string{"production", "staging"} {
-			for gauge := range strings.FieldsSeq(
-				"holders waiters holder_info hold_seconds wait_seconds permits_used permits_limit") {
+			for gauge := range strings.FieldsSeq(`holders waiters holder_info hold_seconds wait_seconds permits_used
+				permits_limit last_run_succeeded last_run_duration_seconds`) {
 				p.add(fmt.Sprint(value, "+0x60"), "lockd_lock_%s"+labels, gauge, cluster, lock)
 			}
+			seconds := float64(value) / 1000 // Grafana needs times in milliseconds
+			p.add(fmt.Sprint(seconds, "+0x60"), "lockd_lock_last_success_timestamp_seconds"+labels, cluster, lock)
 			for _, counter := range []string{"grants", "expiries"} {
 				p.add(fmt.Sprintf("0+0x30 %d+0x29", value), "lockd_lock_%s_total"+labels, counter, cluster, lock)
 			}

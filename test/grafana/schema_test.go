@@ -13,6 +13,7 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/dashboard"
 	"github.com/grafana/grafana-foundation-sdk/go/prometheus"
 	"github.com/grafana/grafana-foundation-sdk/go/stat"
+	"github.com/grafana/grafana-foundation-sdk/go/table"
 	"github.com/grafana/grafana-foundation-sdk/go/timeseries"
 )
 
@@ -22,6 +23,7 @@ type classicDashboard = dashboard.Dashboard
 // The SDK accepts anything in a kind of panel or query that is not registered. checkSchema refuses those kinds.
 func init() {
 	cog.NewRuntime().RegisterPanelcfgVariant(stat.VariantConfig())
+	cog.NewRuntime().RegisterPanelcfgVariant(table.VariantConfig())
 	cog.NewRuntime().RegisterPanelcfgVariant(timeseries.VariantConfig())
 	cog.NewRuntime().RegisterDataqueryVariant(prometheus.VariantConfig())
 }
