@@ -342,6 +342,8 @@ tests:
         eval_time: 9m
         exp_samples:
           - {labels: 'ALERTS{alertname="LockdRenewalsFail",alertstate="firing",severity="page",job="lockd"}', value: 1}
+          - labels: 'ALERTS{alertname="LockdLocksExpiredTogether",alertstate="firing",severity="ticket",job="lockd"}'
+            value: 1
 
   - name: nodes are restarted one after the other, and a group changes its leader each minute
     interval: 15s
@@ -582,3 +584,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="LockdAllNodesMissing",job="lockd",cluster="b"}', value: 2} # pending and firing
           - {labels: '{alertname="LockdAllNodesMissing",job="c/lockd"}', value: 2}
+
+  - name: locks expire together
+    interval: 1m
+    input_series:
+      - *target
+      - {series: 'lockd_releases_total{job="lockd",cluster="one",instance="n1",reason="expired"}', values: "0x14 1x15"}
+      - {series: 'lockd_releases_total{job="lockd",cluster="two",instance="n1",reason="expired"}', values: "0x14 2x15"}
+      - {series: 'lockd_releases_total{job="lockd",cluster="three",instance="n1",reason="expired"}', values: "0x14 3x15"}
+      - {series: 'lockd_releases_total{job="lockd",cluster="busy",instance="n1",reason="expired"}', values: "0x14 9x15"}
+      - {series: 'lockd_releases_total{job="lockd",cluster="busy",instance="n1",reason="released"}', values: "0+2x30"}
+      # The node has lost power too, and the locks expire before its first scrape.
+      - {series: 'lockd_releases_total{job="lockd",cluster="power-cut",instance="n1",reason="expired"}', values: "5 stale _x13 5x15"}
+      - {series: 'process_start_time_seconds{job="lockd",cluster="power-cut",instance="n1"}', values: "-9000 stale _x13 850x15"}
+      # Only Prometheus was away.
+      - {series: 'lockd_releases_total{job="lockd",cluster="old-expiries",instance="n1",reason="expired"}', values: "5 stale _x13 5x15"}
+      - {series: 'process_start_time_seconds{job="lockd",cluster="old-expiries",instance="n1"}', values: "-9000 stale _x13 -9000x15"}
+    promql_expr_test:
+      - expr: count by (cluster) (count_over_time(ALERTS{alertname="LockdLocksExpiredTogether",alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{cluster="three"}', value: 1}
+          - {labels: '{cluster="power-cut"}', value: 1}
+      - expr: ALERTS
+        eval_time: 30m

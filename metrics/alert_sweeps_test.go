@@ -155,6 +155,9 @@ var troubles = map[string]struct{ cause, worse change }{
 	"LockdDiskFull":           {cause: setOnN1(`lockd_store_free_bytes`, 1e9), worse: hangDisk},
 	"LockdMemoryBudgetFull":   {cause: setOnN1(`lockd_node_budget_full`, 1)},
 	"LockdTableNearlyFull":    {cause: setOnN1(`lockd_table_usage_ratio{table="locks",group="1"}`, 0.9)},
+	"LockdLocksExpiredTogether": {
+		cause: func(s scrapes, now float64) { s["n1"][`lockd_releases_total{reason="expired"}`] = 10 * now },
+	},
 	"LockdNoBackup": {
 		cause: func(s scrapes, _ float64) { s.setAll(`lockd_last_backup_timestamp_seconds`, -3*86400) },
 		worse: hangDisk,
@@ -288,8 +291,10 @@ func TestAlertsOnRareEventsAndBursts(t *testing.T) {
 		{"one of four jobs dies", halfHourly, counts{expired: 1, released: 3}, nil, "LockdHoldersDie"},
 		{"one of twenty jobs dies", halfHourly, counts{expired: 1, released: 19}, nil, ""},
 		{"a nightly job dies", nightly, counts{expired: 1}, nil, "LockdHoldersDie"},
-		{"one crash in a quiet cluster", once, counts{expired: 50}, nil, ""},
-		{"one crash in a busy cluster", once, counts{expired: 50000}, busy, ""},
+		{"one lock expires in a quiet cluster", once, counts{expired: 1}, nil, ""},
+		{"one crash in a quiet cluster", once, counts{expired: 50}, nil, "LockdLocksExpiredTogether"},
+		{"one crash in a busy cluster", once, counts{expired: 500}, busy, ""},
+		{"a huge crash in a busy cluster", once, counts{expired: 50000}, busy, "LockdLocksExpiredTogether"},
 		{"rare crashes in a busy cluster", halfHourly, counts{expired: 1}, busy, ""},
 		{"rare writes are slow", halfHourly, slowWrites, nil, "LockdSlowDisk"},
 		{"writes are slow once", once, slowWrites, nil, ""},

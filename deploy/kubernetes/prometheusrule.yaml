@@ -338,6 +338,31 @@ spec:
             description: "{{ $value | humanizePercentage }} of the locks are not released by their holders, but expire. Others wait for these locks until then."
             runbook_url: "{{ $externalURL }}/user/runbook.html#lockdholdersdie"
 
+        # The holds that have ended within 10 minutes. After a power cut, locks can expire before the first scrape of
+        # their node, which shows as no increase. So a node that has started within that time counts with its total.
+        - record: reason:lockd_releases_total:increase10m
+          expr: |
+            sum by (job, cluster, reason) (
+              lockd_releases_total and on (job, cluster, instance) process_start_time_seconds > time() - 600
+              or increase(lockd_releases_total[10m]))
+
+        # The one event that LockdHoldersDie ignores, if it has cost several locks and most of those that have ended.
+        - record: cluster:lockd_releases_total:expired_together
+          expr: |
+            sum by (job, cluster) (reason:lockd_releases_total:increase10m{reason="expired"}) >= 3
+              > sum by (job, cluster) (reason:lockd_releases_total:increase10m) / 2
+            or cluster:lockd_releases_total:expired_together and cluster:up:outage
+        - alert: LockdLocksExpiredTogether
+          expr: cluster:lockd_releases_total:expired_together
+          for: 2m
+          labels:
+            severity: ticket
+            namespace: '{{ or $labels.namespace (reReplaceAll "^(.+)/lockd$|.*" "$1" $labels.job) }}'
+          annotations:
+            summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Several locks of lockd have expired together"
+            description: "About {{ $value | printf \"%.0f\" }} locks have expired within 10 minutes. Their holders' work may be unfinished."
+            runbook_url: "{{ $externalURL }}/user/runbook.html#lockdlocksexpiredtogether"
+
         - record: group:lockd_oldest_intent_seconds:long
           expr: |
             max by (job, cluster, group) (lockd_oldest_intent_seconds) > 120

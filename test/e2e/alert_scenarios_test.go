@@ -40,7 +40,9 @@ var alertScenarios = []alertScenario{
 	}},
 	{name: "wrong-peer-address", run: advertiseWrongAddress, alerts: []string{"LockdPeerUnreachable"}},
 	{name: "full-disk", run: runOutOfDisk, alerts: []string{"LockdDiskFull"}},
-	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{"LockdDeadlock", "LockdHoldersDie"}},
+	{name: "faulty-jobs", run: runFaultyJobs, alerts: []string{
+		"LockdDeadlock", "LockdHoldersDie", "LockdLocksExpiredTogether",
+	}},
 	{name: "leak", run: leakLocks, alerts: []string{"LockdTableNearlyFull"}},
 	{name: "revoked-token", run: revokeToken, alerts: []string{"LockdCallersRefused"}},
 	{name: "neglect", run: neglectChores, alerts: []string{
@@ -171,6 +173,9 @@ func runFaultyJobs(l *alertLab) {
 	n := l.startNode()
 	l.lockd("acquire", "--ttl", "1s", "jobs/forgotten")
 	l.awaitPending("LockdHoldersDie", 0)
+	l.requireAbsent(`lockd_releases_total{reason="expired"} == 1`, "LockdLocksExpiredTogether")
+	l.lockd("acquire", "--ttl", "1s", "jobs/second", "jobs/third")
+	l.awaitPending("LockdLocksExpiredTogether", 0)
 
 	holderOfA, holderOfB := l.hold("jobs/a"), l.hold("jobs/b")
 	var jobs sync.WaitGroup
@@ -190,13 +195,14 @@ func runFaultyJobs(l *alertLab) {
 	defer unlock()
 	l.awaitPending("LockdDeadlock", 0)
 	n.Kill()
-	l.requireKept(allNodesAreDown, "LockdDeadlock", "LockdHoldersDie")
+	l.requireKept(allNodesAreDown, "LockdDeadlock", "LockdHoldersDie", "LockdLocksExpiredTogether")
 
 	l.restart(n)
 	unlock()
 	l.awaitClear("LockdDeadlock", 0)
 	l.work("jobs/nightly")
 	l.awaitClear("LockdHoldersDie", 0)
+	l.awaitClear("LockdLocksExpiredTogether", 0)
 }
 
 // neglectChores makes no backup, and lets a certificate and a token come close to their expiry.
