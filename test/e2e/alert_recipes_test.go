@@ -97,6 +97,9 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 		for _, block := range manual.Parse(page, manual.Read(l.t, page)) {
 			text := local.Replace(block.Text())
 			if block.Language == "sh" && strings.Contains(text, "/acquire") {
+				if block.IsUnder("Waiting") { // it ends with the grant, and would keep the other recipes out
+					text += "\n" + `curl -fsS -d "$grant" "$LOCK/release"`
+				}
 				jobs = append(jobs, text)
 			}
 			for _, match := range runCommand.FindAllStringSubmatch(text, -1) {
@@ -110,6 +113,10 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	}
 	if leader == "" || len(jobs) == 0 {
 		l.t.Fatal("the manual has no leader, or no other recipe")
+	}
+	// The recipes run in step, so with one lock the same recipe could win every time.
+	for i, job := range jobs {
+		jobs[i] = strings.ReplaceAll(job, "nightly", fmt.Sprint("nightly-", i))
 	}
 	return leader, append(jobs,
 		`export LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m steps) && lockd keepalive && lockd release`,
