@@ -82,6 +82,9 @@ type acquisition struct {
 
 	hasHintFailed bool // then the call uses only configured nodes
 
+	// keyKnownUntil is until when the cluster certainly remembers a grant whose response was lost; 0 if none can be.
+	keyKnownUntil time.Duration
+
 	mayBeQueued   bool // a request may have had an effect
 	closedAnswers int  // in a row: see isClosedThroughout
 
@@ -334,6 +337,9 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 	case !isRetryable(err):
 		return nil, a.refuse(err)
 	default:
+		if mayBeGranted := !errors.As(err, new(unsentError)) && codeOf(err) != api.Unavailable; mayBeGranted {
+			a.keyKnownUntil = cmp.Or(a.keyKnownUntil, answer.sentAt+maxUnconfirmed)
+		}
 		a.lastErr, a.lastErrAt = err, now
 		a.nodeErrs.add(err)
 		a.hasHintFailed = a.hasHintFailed || errors.As(err, new(hintError))
@@ -372,7 +378,7 @@ func (a *acquisition) handleAnswer(answer acquireAnswer) (*Lock, error) {
 // to a grant is lost, and the host is then cut off for minutes, the cluster forgets the key. A job that took the refusal
 // at its word would run on no host, and say nothing.
 func (a *acquisition) mayBeForgottenGrant(refusal error, now time.Duration) bool {
-	if a.options.MaxWait != noWait || now-a.servedAt < maxUnconfirmed {
+	if a.options.MaxWait != noWait || a.keyKnownUntil == 0 || now < a.keyKnownUntil {
 		return false
 	}
 	e, isProblem := errors.AsType[*Error](refusal)

@@ -60,6 +60,22 @@ func TestTryWaitsForTheClusterButNotForAHolder(t *testing.T) {
 	}
 }
 
+// All hosts may have the same owner. Only a call that may have been granted has a reason to doubt.
+func TestRefusalStandsIfNoAttemptHadAnEffect(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		f.answer = func(*fakeRequest) any {
+			if f.elapsed() < 4*time.Minute {
+				return problem(http.StatusServiceUnavailable, api.Unavailable)
+			}
+			return refusedHeld
+		}
+		_, err := c.TryLockWith(t.Context(), Options{Owner: "alice", MaxOutage: time.Hour}, Exclusive("jobs/nightly"))
+		if !errors.Is(err, ErrHeld) {
+			t.Error(err)
+		}
+	})
+}
+
 func TestTryGivesUpAfterMaxOutage(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 		f.answer = downUntil(f, time.Hour, nil)
@@ -71,10 +87,10 @@ func TestTryGivesUpAfterMaxOutage(t *testing.T) {
 }
 
 // lockWithHold acquires a lock with a Hold at the start of the test.
-func lockWithHold(t *testing.T, c *Client, f *fakeCluster, hold time.Duration) *Lock {
+func lockWithHold(t *testing.T, c *Client, f *fakeCluster, hold time.Duration, others ...Want) *Lock {
 	t.Helper()
 	f.answer = func(*fakeRequest) any { return grantFor(max(hold, DefaultTTL)) }
-	l, err := c.TryLockWith(t.Context(), Options{Hold: hold}, Exclusive("jobs/nightly"))
+	l, err := c.TryLockWith(t.Context(), Options{Hold: hold}, append(others, Exclusive("jobs/nightly"))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,8 +102,8 @@ func lastRelease(t *testing.T, f *fakeCluster) (body releaseBody, opensAt time.D
 	t.Helper()
 	releases := f.sent("release")
 	last := releases[len(releases)-1]
-	if err := json.Unmarshal([]byte(last.body), &body); err != nil || last.key != releases[0].key {
-		t.Fatalf("the key %s became %s: %v", releases[0].key, last.key, err)
+	if err := json.Unmarshal([]byte(last.body), &body); err != nil {
+		t.Fatal(err)
 	}
 	if body.LockDelay == "" {
 		return body, last.sentAt
@@ -112,7 +128,15 @@ func TestOutageDoesNotLengthenAHold(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
 				l := lockWithHold(t, c, f, tt.hold)
-				f.answer = downUntil(f, tt.outage, tt.response)
+				f.answer = func(r *fakeRequest) any {
+					if r.isFor("keepalive") { // the outage begins just after the check
+						return struct{}{}
+					}
+					if first := f.sent("release")[0]; r.key != first.key {
+						t.Errorf("the key %s became %s", first.key, r.key)
+					}
+					return downUntil(f, tt.outage, tt.response)(r)
+				}
 				if err := l.UnlockWith(t.Context(), UnlockOptions{ExitStatus: new(0), MaxOutage: 5 * time.Minute}); err != nil {
 					t.Fatal(err)
 				}
@@ -129,8 +153,8 @@ func TestReleaseGivesUp(t *testing.T) {
 	const never = time.Hour
 	for name, tt := range map[string]struct{ cancelAfter, outage, took time.Duration }{
 		"after MaxOutage":                    {never, never, time.Minute},
-		"when it is cancelled":               {30 * time.Second, never, 30 * time.Second},
-		"no sooner than Unlock":              {0, never, unlockTimeout},
+		"when it is cancelled":               {30 * time.Second, never, 30*time.Second + unlockTimeout},
+		"no sooner than Unlock":              {0, never, lossCheckTimeout + unlockTimeout},
 		"if the lease has expired meanwhile": {never, 40 * time.Second, 40 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -143,6 +167,58 @@ func TestReleaseGivesUp(t *testing.T) {
 				err := l.UnlockWith(ctx, UnlockOptions{MaxOutage: time.Minute})
 				if took := f.elapsed(); err == nil || errors.Is(err, ErrLost) || took < tt.took || took > tt.took+maxRetryPause {
 					t.Errorf("%v after %v, want no confirmation after %v", err, took, tt.took)
+				}
+			})
+		})
+	}
+}
+
+// A frozen node, or a leader that has lost its majority, applies a request minutes after it was sent.
+func TestNoReleaseIsSentIntoAnOutage(t *testing.T) {
+	const outage = 4 * time.Minute
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		l := lockWithHold(t, c, f, time.Hour)
+		f.answer = func(*fakeRequest) any {
+			time.Sleep(outage - f.elapsed())
+			return struct{}{}
+		}
+		if err := l.UnlockWith(t.Context(), UnlockOptions{MaxOutage: 5 * time.Minute}); err != nil {
+			t.Fatal(err)
+		}
+		if first := f.sent("release")[0]; first.sentAt < outage {
+			t.Errorf("a release was sent after %v: %s", first.sentAt, first.body)
+		}
+	})
+}
+
+func TestSuccessAndEndHoldNeedProof(t *testing.T) {
+	gone, taken := problem(http.StatusNotFound, api.LeaseNotFound), problem(http.StatusConflict, api.NotHolder)
+	for name, tt := range map[string]struct {
+		hold, outage time.Duration
+		check        any
+		want         error
+	}{
+		"held":                            {time.Hour, 0, struct{}{}, nil},
+		"held after an outage":            {time.Hour, time.Minute, struct{}{}, nil},
+		"held beyond the deadline":        {40 * time.Second, time.Minute, struct{}{}, nil},
+		"one was taken":                   {time.Hour, 0, taken, ErrLost},
+		"all were taken before an outage": {time.Hour, time.Minute, gone, ErrLost},
+		"no check succeeds":               {time.Hour, time.Hour, nil, errSuccessUnproven},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+				l := lockWithHold(t, c, f, tt.hold, Exclusive("jobs/other"))
+				f.answer = func(r *fakeRequest) any {
+					if r.isFor("release") {
+						return struct{}{}
+					}
+					return downUntil(f, tt.outage, tt.check)(r)
+				}
+				err := l.UnlockWith(t.Context(), UnlockOptions{ExitStatus: new(0), EndHold: true, MaxOutage: 5 * time.Minute})
+				body, _ := lastRelease(t, f)
+				isProven := tt.want == nil
+				if !errors.Is(err, tt.want) || body.isSuccess() != isProven || (body.LockDelay == "") != isProven {
+					t.Errorf("%v, want %v; status %d, lock-delay %q", err, tt.want, *body.ExitStatus, body.LockDelay)
 				}
 			})
 		})

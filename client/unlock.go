@@ -22,6 +22,8 @@ func (l *Lock) Unlock() error { return l.UnlockWith(context.Background(), Unlock
 // is that of a process: 0 is a success, and a number outside 0 to 255 becomes 255. The reason may be empty. It is cut
 // to one line of 256 bytes of UTF-8, and everybody who may read the lock can see it.
 //
+// If a lock was or might be lost, the status 0 becomes 124. With several locks, ruling that out costs a request.
+//
 // The report never prevents the release: if a node refuses it, the lock is released without it. Only the first call of
 // Unlock, UnlockWithStatus or UnlockWith counts, so a deferred Unlock may follow.
 func (l *Lock) UnlockWithStatus(status int, reason string) error {
@@ -33,7 +35,8 @@ type UnlockOptions struct {
 	// ExitStatus, unless it is nil, and Reason are reported as by UnlockWithStatus.
 	ExitStatus *int
 	Reason     string
-	// EndHold gives up the rest of the lock's Hold, so that another client can repeat the work immediately.
+	// EndHold gives up the rest of the lock's Hold, so that another client can repeat the work immediately. It has no
+	// effect if a lock was or might be lost.
 	EndHold bool
 	// MaxOutage is for how long the release is retried while no node serves it, if that is longer than Unlock would.
 	// A cluster without a majority expires no lease, so even a late release can record the ExitStatus.
@@ -54,18 +57,18 @@ func (l *Lock) unlock(ctx context.Context, o UnlockOptions) error {
 	if l.leaseEnded {
 		return l.lostErr
 	}
-	release := releaseOptions{beganAt: now}
-	if !o.EndHold || l.lostErr != nil { // after a loss, the work may already run elsewhere
-		release.lockDelay = l.holdUntil - now
-	}
+	release := releaseOptions{beganAt: now, lockDelay: l.holdUntil - now}
 	if o.ExitStatus != nil {
 		release.report = newReport(*o.ExitStatus, o.Reason)
 	}
 	timeout := min(l.validUntil-now, unlockTimeout) // later, there is probably nothing left to release
 	var err error
-	if o.MaxOutage > timeout {
-		err = l.releaseThroughOutage(ctx, timeout, o.MaxOutage, release)
+	if needsProof := release.report.isSuccess() || o.EndHold; o.MaxOutage > timeout || needsProof && l.mayBePartlyLost() {
+		err = l.checkAndRelease(ctx, timeout, o, release)
 	} else {
+		if o.EndHold {
+			release.lockDelay = 0
+		}
 		err = l.releaseWithin(timeout, release)
 	}
 	switch {
@@ -75,6 +78,8 @@ func (l *Lock) unlock(ctx context.Context, o UnlockOptions) error {
 		return nil
 	case errors.Is(err, ErrLost):
 		return fmt.Errorf("%w: %s: %w", ErrLost, describeNames(l.names), err)
+	case errors.Is(err, errEndedAfterWork), errors.Is(err, errSuccessUnproven):
+		return fmt.Errorf("lockd: release %s: %w", describeNames(l.names), err)
 	}
 	return fmt.Errorf("lockd: release %s: no node has confirmed it, and others may have to wait for up to %v: %w",
 		describeNames(l.names), max(l.ttl, release.lockDelay.Round(time.Second)), err)
@@ -95,30 +100,6 @@ func (l *Lock) releaseWithin(timeout time.Duration, o releaseOptions) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), o.beganAt+timeout-l.client.clock())
 	defer cancel()
 	return l.releaseOtherGrants(ctx, o, err)
-}
-
-// releaseThroughOutage retries a release for the longest time, or only for the least if patience is cancelled.
-func (l *Lock) releaseThroughOutage(patience context.Context, least, longest time.Duration, o releaseOptions) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(l.ctx), longest)
-	defer cancel()
-	overtime := time.AfterFunc(least, func() {
-		if patience.Err() == nil {
-			l.client.warn(fmt.Sprintf("still trying to release %s, for up to %v", describeNames(l.names), longest))
-		}
-		select {
-		case <-patience.Done():
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	defer overtime.Stop()
-	err := l.release(ctx, o)
-	if errors.Is(err, ErrLost) && l.client.clock()-o.beganAt > least {
-		// The lock was held when the work ended. Since then it may have expired, or the cluster may have forgotten the
-		// key of an attempt that succeeded.
-		return fmt.Errorf("the hold ended during an outage: %v", err)
-	}
-	return err
 }
 
 // release releases the locks with requests of their own.

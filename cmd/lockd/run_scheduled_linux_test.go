@@ -40,6 +40,7 @@ func TestScheduledRunIsRefused(t *testing.T) {
 		"after a take": {`x=$(lockd acquire --ttl 1h $a); lockd take --reason hangs $a >/dev/null` + again,
 			"1", "(taken away: hangs)"},
 		"the second of two locks": {run + `$a -- false; lockd run --hold 1h -q $b $a -- true; echo $?`, "1", "failed"},
+		"the command's own 75":    {`lockd run -q $a -- sh -c 'exit 75'; echo $?`, "1", "would pass for a refusal"},
 		"-E 0 stays silent":       {run + `$a -- false; lockd run --hold 1h -E 0 $a -- true 2>&1; echo $?`, "0", ""},
 		"-q goes before -E 0":     {run + `$a -- false; lockd run --hold 1h -qE0 $a -- true; echo $?`, "1", "failed"},
 		"without -q": {run + `$a -- false; lockd run -n $a -- true 2>message; echo $?
@@ -109,7 +110,7 @@ func TestScheduledRunOutlastsAnOutage(t *testing.T) {
 		"lost-grant":   {route: "/acquire", length: length, applies: true},
 		"release":      {route: "/release", length: length},
 		"lost-release": {route: "/release", length: length, applies: true},
-		"check second": {route: "/multilock/keepalive", length: length},
+		"check second": {route: "/keepalive", length: length},
 	} {
 		runs.Go(func() {
 			names := strings.Fields(lock)

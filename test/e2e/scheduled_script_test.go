@@ -118,6 +118,10 @@ func TestScheduledJobExample(t *testing.T) {
 			s.wantClosed()
 		})
 	}
+	run("fails-with-75", func(s *exampleSite) {
+		s.start(job.command, "JOB=exit 75").wantExit(1)
+		s.wantHistory("released 75")
+	})
 	run("crash", func(s *exampleSite) {
 		s.edit("nightly", "limit=7200", "limit=2")
 		crashed := s.start(job.command, "JOB=sleep 600")
@@ -198,9 +202,9 @@ func TestScheduledJobExample(t *testing.T) {
 		defer hung.Close()
 		nodes := "http://" + hung.Addr().String()
 		for _, status := range []int{http.StatusRequestTimeout, http.StatusTooManyRequests} {
-			nodes += "," + s.serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+			nodes += "/, " + s.serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		}
-		startAt(s, nodes+",$LOCKD_ADDR").wantSilentExit(0)
+		startAt(s, `"`+nodes+`,$LOCKD_ADDR/"`).wantSilentExit(0)
 		s.wantHistory("released 0")
 	})
 	run("tls", func(s *exampleSite) {

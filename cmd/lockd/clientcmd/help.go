@@ -43,7 +43,7 @@ metrics and admin. Rules are additive.`
 // runExitStatuses are the rows of the table of exit statuses in the help of lockd run.
 var runExitStatuses = [][]string{
 	{"0", "with --rank: another run with a rank has superseded this one, and the command did not start"},
-	{strconv.Itoa(exitAfterFailure), "with --quiet: the lock is closed after a run that failed, and the command did not start"},
+	{strconv.Itoa(exitAfterFailure), "with --quiet: a failed run keeps the lock closed, or the command itself exited with 75"},
 	{strconv.Itoa(exitHeld), "the lock is held or closed, or --latest was superseded; --held-exit changes this status"},
 	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
 	{strconv.Itoa(supervisor.StatusExpired), "the lock was or might be lost, and the command was stopped; or an operator ended the wait"},

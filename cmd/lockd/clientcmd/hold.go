@@ -200,11 +200,11 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 		if lease != "" {
 			h.releaseRemainingLocks(lease, holdUntil, ended)
 		}
-		_ = h.unlock(untilSignal, l, names, ended) // its error is the loss
+		_ = h.unlock(untilSignal, l, ended) // its error is the loss
 		return holdLost
 	case <-ctx.Done():
 	}
-	err := h.unlock(untilSignal, l, names, h.reportedOutcome(ctx))
+	err := h.unlock(untilSignal, l, h.reportedOutcome(ctx))
 	if errors.Is(err, client.ErrLost) {
 		return h.out.finish(holdLost, err)
 	}
@@ -228,10 +228,10 @@ func (h *holder) reportedOutcome(ctx context.Context) *outcome {
 	return &ended
 }
 
-func (h *holder) unlock(ctx context.Context, l *client.Lock, names []string, ended *outcome) error {
+func (h *holder) unlock(ctx context.Context, l *client.Lock, ended *outcome) error {
 	o := client.UnlockOptions{MaxOutage: h.options.maxOutage}
-	if ended == nil {
-		return l.UnlockWith(ctx, o)
+	if ended != nil {
+		o.ExitStatus, o.Reason = &ended.Status, ended.Reason
 	}
-	return unlockWithOutcome(ctx, h.client, l, names, *ended, o)
+	return l.UnlockWith(ctx, o)
 }

@@ -25,7 +25,7 @@ import (
 
 // The exit statuses of lockd run besides that of the command, as in timeout(1).
 const (
-	exitAfterFailure = 1   // with --quiet, the hold of a failed run keeps this one out
+	exitAfterFailure = 1   // with --quiet, for a failure that would pass for a refusal
 	exitHeld         = 75  // others have the lock; EX_TEMPFAIL of sysexits.h
 	exitRunFailed    = 125 // lockd itself failed
 	exitNotStarted   = 126 // the command cannot be executed
@@ -217,6 +217,10 @@ func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string
 	if err != nil {
 		return startError(err)
 	}
+	if o.isQuiet && ended.IsOwnFailure && status == o.heldExit {
+		report(fmt.Sprintf("the command has failed with status %d, which would pass for a refusal", status))
+		status = exitAfterFailure
+	}
 	return cli.StatusError{Status: status}
 }
 
@@ -260,8 +264,10 @@ func (o *runOptions) acquireLocks(ctx context.Context, c *client.Client, names [
 	}
 	names = o.grantedNames(l, names)
 	release := func(ctx context.Context, ended outcome) error {
-		unlock := client.UnlockOptions{EndHold: o.retryable && ended.IsOwnFailure, MaxOutage: o.maxOutage}
-		return unlockWithOutcome(ctx, c, l, names, ended, unlock)
+		return l.UnlockWith(ctx, client.UnlockOptions{
+			ExitStatus: &ended.Status, Reason: ended.Reason, EndHold: o.retryable && ended.IsOwnFailure,
+			MaxOutage: o.maxOutage,
+		})
 	}
 	if err := o.awaitRoomForGrace(l); err != nil {
 		return nil, cmp.Or(release(ctx, notStarted(exitRunFailed)), err)
