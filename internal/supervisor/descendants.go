@@ -1,3 +1,5 @@
+//go:build unix
+
 package supervisor
 
 import (
@@ -7,45 +9,47 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 )
 
-// killInterval is the pause between two attempts to end processes, which may have
-// started others meanwhile.
-const killInterval = 20 * time.Millisecond
-
-// process is a line of the system's list of processes.
-type process struct {
-	id, parent int
-	name       string
-}
-
-func (p process) String() string { return fmt.Sprintf("%d (%q)", p.id, p.name) }
+// trackInterval is how often a process that is no subreaper lists all processes, to find new descendants.
+const trackInterval = 250 * time.Millisecond
 
 // descendants are a process that this one has started, and all that it starts. A
 // program can have them only once, since they include all its children.
 type descendants struct {
-	ended    chan syscall.WaitStatus // has a value when the first process has ended
-	allGone  chan struct{}           // closed when none is left
-	report   func(text string)
+	ended   chan syscall.WaitStatus // has a value when the first process has ended
+	allGone chan struct{}           // closed when none is left
+	report  func(text string)
+
+	mu       sync.Mutex
 	reported map[int]bool // processes that report has got a message about
+	lineage  *lineage     // nil in a subreaper, which loses sight of nobody
 }
 
 // startDescendants starts the first process. onStop is called when that process has been
 // stopped, and with false when it has been continued.
 func startDescendants(cmd *exec.Cmd, report func(string), onStop func(stopped bool)) (*descendants, error) {
-	if err := becomeSubreaper(); err != nil {
+	isSubreaper, err := becomeSubreaper()
+	if err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
 	}
-	err := cmd.Start()
+	err = cmd.Start()
 	if errors.Is(err, syscall.ENOEXEC) && isText(cmd.Path) {
 		err = startWithShell(cmd)
 	}
 	if err != nil {
 		return nil, err
 	}
-	d := &descendants{make(chan syscall.WaitStatus, 1), make(chan struct{}), report, make(map[int]bool)}
+	d := &descendants{
+		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
+	}
+	if !isSubreaper {
+		d.lineage = newLineage(syscall.Getpid(), cmd.Process.Pid)
+		go d.track()
+	}
 	go d.reap(cmd.Process.Pid, onStop)
 	return d, nil
 }
@@ -80,6 +84,9 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 		id, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
 		switch {
 		case errors.Is(err, syscall.ECHILD):
+			for d.lineage != nil && len(d.list()) > 0 { // orphans are the children of init
+				time.Sleep(trackInterval)
+			}
 			return
 		case id != first:
 		case status.Stopped(), status.Continued():
@@ -90,14 +97,49 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 	}
 }
 
-// list returns all processes that are left.
+// track notes new processes until none is left. Others can kill a parent without warning, as Ctrl-C does.
+func (d *descendants) track() {
+	ticker := time.NewTicker(trackInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-d.allGone:
+			return
+		case <-ticker.C:
+			d.remember()
+		}
+	}
+}
+
+// remember notes the processes that would be lost if their parents exited now.
+func (d *descendants) remember() {
+	if d.lineage != nil {
+		d.list()
+	}
+}
+
+// list returns all processes that are left, and remembers them.
 func (d *descendants) list() []process {
+	d.mu.Lock()
+	defer d.mu.Unlock() // held while the system is asked, or an older list could replace a newer one
 	all, err := listProcesses()
 	if err != nil {
-		d.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
+		d.reportOnceLocked(0, fmt.Sprintf("list the processes: %v", err))
 	}
-	return descendantsOf(syscall.Getpid(), all)
+	if d.lineage == nil {
+		return descendantsOf(all, isChildOf(syscall.Getpid()))
+	}
+	if err == nil { // a failure must not look like the exit of all
+		d.lineage.update(all)
+	}
+	return d.lineage.living
 }
+
+// askToExit lets all processes clean up. A stopped process gets the first signal after the second.
+func (d *descendants) askToExit() { d.signal(syscall.SIGTERM, syscall.SIGCONT) }
+
+// killOnce kills the processes that exist now.
+func (d *descendants) killOnce() { d.signal(syscall.SIGKILL) }
 
 // signal sends signals to all processes.
 func (d *descendants) signal(signals ...syscall.Signal) {
@@ -112,6 +154,12 @@ func (d *descendants) signal(signals ...syscall.Signal) {
 }
 
 func (d *descendants) reportOnce(process int, text string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reportOnceLocked(process, text)
+}
+
+func (d *descendants) reportOnceLocked(process int, text string) {
 	if !d.reported[process] {
 		d.reported[process] = true
 		d.report(text)
@@ -121,7 +169,7 @@ func (d *descendants) reportOnce(process int, text string) {
 // kill ends all processes, and returns when none is left.
 func (d *descendants) kill() {
 	for {
-		d.signal(syscall.SIGKILL)
+		d.killOnce()
 		select {
 		case <-d.allGone:
 			return
@@ -130,17 +178,24 @@ func (d *descendants) kill() {
 	}
 }
 
-// descendantsOf returns the processes below root.
-func descendantsOf(root int, all []process) []process {
-	children := make(map[int][]process)
-	for _, p := range all {
-		children[p.parent] = append(children[p.parent], p)
+// checkOwnersIfDue warns once if there is a process that could not be stopped, while the user can still do something
+// about it. It returns the time until the next check.
+func (r *run) checkOwnersIfDue(now time.Duration) (pause time.Duration) {
+	if now < r.checkOwnersAt {
+		return r.checkOwnersAt - now
 	}
-	found := children[root]
-	delete(children, root)
-	for i := 0; i < len(found); i++ {
-		found = append(found, children[found[i].id]...)
-		delete(children, found[i].id)
+	r.checkOwnersAt = now + checkInterval
+	nearby, err := listNearby()
+	if err != nil {
+		r.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
 	}
-	return found
+	for _, p := range descendantsOf(nearby, isChildOf(syscall.Getpid())) {
+		if errors.Is(syscall.Kill(p.id, 0), syscall.EPERM) {
+			r.Report(fmt.Sprintf("warning: process %v belongs to another user, so it cannot be stopped if the lock "+
+				"is lost; start lockd run as that user, as in \"sudo lockd run ...\"", p))
+			r.checkOwnersAt = unlimited
+			break
+		}
+	}
+	return checkInterval
 }

@@ -1,9 +1,6 @@
 package supervisor
 
-import (
-	"syscall"
-	"time"
-)
+import "syscall"
 
 // The exit statuses that replace the command's.
 const (
@@ -19,18 +16,7 @@ type Exit struct {
 	Signal syscall.Signal
 }
 
-// raiseTimeout bounds the wait for a signal that this process has sent to itself.
-const raiseTimeout = time.Second
+// SignalError is a signal that arrived before there was a command that could get it.
+type SignalError struct{ syscall.Signal }
 
-// Raise kills this process with e.Signal, if there is one. A shell continues its script after Ctrl-C unless the child
-// died of SIGINT, and systemd counts death by SIGTERM as a clean stop, but not status 143. If Raise returns, the
-// caller exits with e.Status.
-func (e Exit) Raise() {
-	isInit := syscall.Getpid() == 1 // the first process of a container cannot kill itself
-	if e.Signal == 0 || isInit || restoreDefaultAction(e.Signal) != nil {
-		return
-	}
-	if syscall.Kill(syscall.Getpid(), e.Signal) == nil {
-		time.Sleep(raiseTimeout) // another thread may get the signal
-	}
-}
+func (e SignalError) Error() string { return "stopped: " + e.Signal.String() }

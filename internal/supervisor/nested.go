@@ -1,3 +1,5 @@
+//go:build unix
+
 package supervisor
 
 import (
@@ -7,14 +9,6 @@ import (
 	"syscall"
 	"time"
 )
-
-// Address lets a descendant of a supervisor find it. It is not a secret.
-type Address struct {
-	Process    int    `json:"process"`
-	Descriptor int    `json:"descriptor"` // of the shared memory
-	ID         uint64 `json:"id"`         // tells it from a process with that number on another host
-	PIDSpace   string `json:"pid_space"`  // in which Process is valid; "" if unknown
-}
 
 // Address returns the argument of OpenOuter for this supervisor.
 func (s *Supervisor) Address() Address {
@@ -57,9 +51,6 @@ func (o *Outer) Remaining() time.Duration {
 	}
 	return 0 // it has no command any more
 }
-
-// ErrBorrowed is returned by Borrow if another process has the lock.
-var ErrBorrowed = errors.New("another nested run is using it")
 
 // Borrow reserves one of the outer supervisor's locks, by its index, until giveBack is called. If this process is
 // killed, the lock stays reserved, because its command may still be running.

@@ -1,11 +1,6 @@
 package supervisor
 
-import (
-	"fmt"
-	"syscall"
-
-	"golang.org/x/sys/unix"
-)
+import "syscall"
 
 // Outcome says whether a command has done its work. It is stricter than the exit status: a command can handle SIGTERM
 // and exit with 0, or leave its work to a process that is killed later.
@@ -50,11 +45,4 @@ func (r *run) outcome(interrupt syscall.Signal) Outcome {
 func (e SignalError) Outcome() Outcome {
 	reason := "stopped by " + signalName(e.Signal) + " before the command started"
 	return Outcome{Status: StatusSignaled + int(e.Signal), Reason: reason}
-}
-
-func signalName(s syscall.Signal) string {
-	if name := unix.SignalName(s); name != "" {
-		return name
-	}
-	return fmt.Sprintf("signal %d", s)
 }

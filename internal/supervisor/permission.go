@@ -1,10 +1,11 @@
+//go:build unix
+
 package supervisor
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"os"
 	"sync/atomic"
@@ -30,9 +31,6 @@ type sharedMemory struct {
 	witness     atomic.Int64     // the watchdog's idle process, or 0
 	interrupt   atomic.Int32     // the first signal that stops a job which the watchdog has received, or 0
 }
-
-// unlimited is the end of a permission while there is no command.
-const unlimited = math.MaxInt64
 
 // newPermission returns an unlimited permission, and the file with which another process
 // opens it.

@@ -1,7 +1,6 @@
 package supervisor
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 	"syscall"
@@ -57,7 +56,7 @@ func (r *run) mayLeaveDaemons() bool {
 func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
 	mustKill := remaining <= 0 || now >= r.killAt
 	if mustKill {
-		r.signal(syscall.SIGKILL)
+		r.killOnce()
 	}
 	untilExpiry := remaining - r.Grace
 	if r.IsNested {
@@ -98,7 +97,7 @@ func (r *run) terminate(now time.Duration) {
 	r.timeoutAt, r.helpersDueAt = unlimited, unlimited
 	if r.killAt == unlimited {
 		r.killAt = now + r.Grace
-		r.signal(syscall.SIGTERM, syscall.SIGCONT) // a stopped process gets the first one after the second
+		r.askToExit()
 	}
 }
 
@@ -118,28 +117,6 @@ func (r *run) reportHelpers(helpers []process) {
 	}
 	r.Report(fmt.Sprintf("terminating processes that still run %v after the command (see --grace and --close): %s",
 		r.Grace, strings.Join(names, ", ")))
-}
-
-// checkOwnersIfDue warns once if there is a process that could not be stopped, while the user can still do something
-// about it. It returns the time until the next check.
-func (r *run) checkOwnersIfDue(now time.Duration) (pause time.Duration) {
-	if now < r.checkOwnersAt {
-		return r.checkOwnersAt - now
-	}
-	r.checkOwnersAt = now + checkInterval
-	nearby, err := listNearby()
-	if err != nil {
-		r.reportOnce(0, fmt.Sprintf("list the processes: %v", err))
-	}
-	for _, p := range descendantsOf(syscall.Getpid(), nearby) {
-		if errors.Is(syscall.Kill(p.id, 0), syscall.EPERM) {
-			r.Report(fmt.Sprintf("warning: process %v belongs to another user, so it cannot be stopped if the lock "+
-				"is lost; start lockd run as that user, as in \"sudo lockd run ...\"", p))
-			r.checkOwnersAt = unlimited
-			break
-		}
-	}
-	return checkInterval
 }
 
 func (r *run) exitStatus() int {

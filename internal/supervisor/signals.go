@@ -1,9 +1,15 @@
+//go:build unix
+
 package supervisor
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // forwardedSignal is a signal that the watchdog got.
@@ -55,4 +61,27 @@ var interrupts = []syscall.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUI
 // its signals while this process is in the foreground.
 func mayBeFromTerminal(s syscall.Signal) bool {
 	return (s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTSTP) && hasTerminal()
+}
+
+func signalName(s syscall.Signal) string {
+	if name := unix.SignalName(s); name != "" {
+		return name
+	}
+	return fmt.Sprintf("signal %d", s)
+}
+
+// raiseTimeout bounds the wait for a signal that this process has sent to itself.
+const raiseTimeout = time.Second
+
+// Raise kills this process with e.Signal, if there is one. A shell continues its script after Ctrl-C unless the child
+// died of SIGINT, and systemd counts death by SIGTERM as a clean stop, but not status 143. If Raise returns, the
+// caller exits with e.Status.
+func (e Exit) Raise() {
+	isInit := syscall.Getpid() == 1 // the first process of a container cannot kill itself
+	if e.Signal == 0 || isInit || restoreDefaultAction(e.Signal) != nil {
+		return
+	}
+	if syscall.Kill(syscall.Getpid(), e.Signal) == nil {
+		time.Sleep(raiseTimeout) // another thread may get the signal
+	}
 }

@@ -1,3 +1,5 @@
+//go:build unix
+
 package supervisor
 
 import (
@@ -69,10 +71,8 @@ func (s *Supervisor) readSignals(from *os.File) {
 	}
 }
 
-// SignalError is a signal that arrived before there was a command that could get it.
-type SignalError struct{ syscall.Signal }
-
-func (e SignalError) Error() string { return "stopped: " + e.Signal.String() }
+// UserProcess returns the process that the user has started, which is the watchdog.
+func (*Supervisor) UserProcess() int { return os.Getppid() }
 
 // Prepare calls prepare before the command is run. The context of prepare ends if the
 // user wants to stop; the error then is a SignalError, even if prepare succeeds.
@@ -134,27 +134,6 @@ func (s *Supervisor) stopJob(stop bool) {
 		signal = syscall.SIGSTOP
 	}
 	_ = s.job.Signal(signal) // it may have died, which s.signals tells
-}
-
-// Limits bound the life of a command and of all that it starts.
-type Limits struct {
-	// Remaining returns for how long the command may run on. The time may grow again.
-	Remaining func() time.Duration
-	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
-	// finish before SIGTERM. Neither extends the permission.
-	Grace time.Duration
-	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
-	IsNested bool
-	// LeavesDaemons makes Run return when the command has exited by itself, and leave the other processes running.
-	// A nested supervisor that uses the locks is never left running.
-	LeavesDaemons bool
-	// MaxTime is the time from the command's start until SIGTERM, or 0 for no limit.
-	MaxTime time.Duration
-	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
-	// the time until SIGKILL.
-	OnExpiry func(left time.Duration)
-	// Report gets messages about processes that are stopped early, or cannot be stopped or signalled.
-	Report func(text string)
 }
 
 // Run runs the command until nothing is left of it, and returns its exit status: 128+n
@@ -229,6 +208,7 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 			r.Report(fmt.Sprintf("the signal %v was not forwarded to %s: %v", received.Signal, target, err))
 		}
 	}
+	r.remember()
 	switch {
 	case received.isForGroup && s.group != 0: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind

@@ -10,7 +10,7 @@ import (
 const permissionClock = unix.CLOCK_MONOTONIC
 
 // becomeSubreaper does nothing: this system has no subreapers.
-func becomeSubreaper() error { return nil }
+func becomeSubreaper() (isSubreaper bool, err error) { return false, nil }
 
 // newSharedFile returns a file that has no name any more.
 func newSharedFile() (*os.File, error) {
@@ -21,6 +21,9 @@ func newSharedFile() (*os.File, error) {
 	return file, os.Remove(file.Name())
 }
 
+// stateZombie is SZOMB of sys/proc.h.
+const stateZombie = 5
+
 func listProcesses() ([]process, error) {
 	entries, err := unix.SysctlKinfoProcSlice("kern.proc.all")
 	if err != nil {
@@ -28,7 +31,11 @@ func listProcesses() ([]process, error) {
 	}
 	all := make([]process, len(entries))
 	for i, e := range entries {
-		all[i] = process{int(e.Proc.P_pid), int(e.Eproc.Ppid), unix.ByteSliceToString(e.Proc.P_comm[:])}
+		all[i] = process{
+			id: int(e.Proc.P_pid), parent: int(e.Eproc.Ppid), group: int(e.Eproc.Pgid),
+			name: unix.ByteSliceToString(e.Proc.P_comm[:]), startedAt: uint64(e.Proc.P_starttime.Nano()),
+			isZombie: e.Proc.P_stat == stateZombie,
+		}
 	}
 	return all, nil
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"unsafe"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
@@ -15,13 +16,18 @@ import (
 // permissionClock also runs while the machine sleeps, as a lease does.
 const permissionClock = unix.CLOCK_BOOTTIME
 
-// becomeSubreaper makes this process the parent of all descendants that lose theirs. It
-// fails if listProcesses could not find them.
-func becomeSubreaper() error {
+// becomeSubreaper makes this process the parent of all descendants that lose theirs, and reports whether that has had
+// an effect, which a sandbox can prevent. It fails if listProcesses could not find them.
+func becomeSubreaper() (isSubreaper bool, err error) {
 	if self, err := os.Readlink("/proc/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
-		return errors.New("/proc does not show the processes of this PID namespace")
+		return false, errors.New("/proc does not show the processes of this PID namespace")
 	}
-	return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+		return false, err
+	}
+	var isSet int32
+	_, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_CHILD_SUBREAPER, uintptr(unsafe.Pointer(&isSet)), 0)
+	return errno == 0 && isSet != 0, nil
 }
 
 // newSharedFile returns a file in memory, which needs no directory.
@@ -38,7 +44,10 @@ func listProcesses() (all []process, err error) {
 	found, err := procfs.AllProcs()
 	for _, p := range found {
 		if stat, err := p.Stat(); err == nil { // else the process has ended
-			all = append(all, process{stat.PID, stat.PPID, stat.Comm})
+			all = append(all, process{
+				id: stat.PID, parent: stat.PPID, group: stat.PGRP, name: stat.Comm, startedAt: stat.Starttime,
+				isZombie: stat.State == "Z" && stat.NumThreads == 1, // the state is only that of the first thread
+			})
 		}
 	}
 	return all, err
@@ -58,7 +67,7 @@ func listNearby() ([]process, error) {
 			for child := range strings.FieldsSeq(string(children)) {
 				if id, err := strconv.Atoi(child); err == nil {
 					name, _ := os.ReadFile("/proc/" + child + "/comm") // hidepid hides those of other users
-					found = append(found, process{id, found[i].id, strings.TrimSpace(string(name))})
+					found = append(found, process{id: id, parent: found[i].id, name: strings.TrimSpace(string(name))})
 				}
 			}
 		}

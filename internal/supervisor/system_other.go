@@ -1,4 +1,4 @@
-//go:build !linux && !darwin
+//go:build unix && !linux && !darwin
 
 package supervisor
 
@@ -10,7 +10,7 @@ import (
 const permissionClock = 0
 
 // becomeSubreaper fails, so that no command is started.
-func becomeSubreaper() error { return errors.ErrUnsupported }
+func becomeSubreaper() (isSubreaper bool, err error) { return false, errors.ErrUnsupported }
 
 func newSharedFile() (*os.File, error) { return nil, errors.ErrUnsupported }
 

@@ -1,15 +1,5 @@
-// Package supervisor runs a command that must not run longer than its permission, and
-// neither must anything that it starts, except with Limits.LeavesDaemons.
-//
-// Two processes see to that. The watchdog is the process that the user has started. It
-// executes the program again as the supervisor, which starts the command, and tells the
-// watchdog until when the command may run. Each of the two ends all processes that are
-// left if the other one has died; the watchdog also ends them if the supervisor has
-// stood still until the permission was over.
-//
-// On Linux, both processes are subreapers: a process that loses its parent, such as a
-// daemon, becomes their child. So they find it, and know when none is left. On other
-// systems, a process that has left its parent is not found.
+//go:build unix
+
 package supervisor
 
 import (
@@ -33,12 +23,11 @@ const (
 	supervisorFormat   = "%d,%d,%d,%d"
 )
 
-// checkInterval is how often both processes look at the permission. Timers stand still
-// while the machine sleeps.
-const checkInterval = time.Second
-
 // ErrSupervisorDied is returned by Watch if the supervisor was killed or has crashed.
 var ErrSupervisorDied = errors.New("the process that renews the lock has died, so the command was ended")
+
+// InProcess returns nil, because the supervisor has a process of its own on this system. See Watch.
+func InProcess() *Supervisor { return nil }
 
 // Watch executes this program again, with the same arguments, as the supervisor. It
 // returns how that process has exited when nothing is left of what it has started.

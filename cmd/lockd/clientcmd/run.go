@@ -69,7 +69,7 @@ func runCommand(f *pflag.FlagSet) cli.RunFunc {
 }
 
 // run runs a command line. The process that the user starts is the watchdog, which executes the
-// same command line as the supervisor.
+// same command line as the supervisor. On Windows, it is the supervisor itself.
 func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	names, command, err := o.splitArgs(line)
 	if err != nil {
@@ -96,6 +96,9 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	warnOfSlips(line, names)                           // only here, or the supervisor would print the warnings again
 	if _, err := findCommand(command[0]); err != nil { // before the lock is taken
 		return startError(err)
+	}
+	if s := supervisor.InProcess(); s != nil {
+		return o.supervise(s, names, command, report)
 	}
 	separator := ", "
 	if o.anyOne {
@@ -152,7 +155,7 @@ func (o *runOptions) check(names []string, flags *pflag.FlagSet) error {
 // supervise takes the locks, runs the command and releases the locks when nothing is left
 // of it.
 func (o *runOptions) supervise(s *supervisor.Supervisor, names, command []string, report func(string)) (err error) {
-	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), os.Getppid()), report)
+	c, lastFailure := o.newClient(fmt.Sprintf(": %s, process %d", filepath.Base(command[0]), s.UserProcess()), report)
 	defer o.nodes.github.close()
 	defer c.Close()
 	c.Hold = o.hold

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"os"
+	"runtime"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -57,6 +58,10 @@ func (o *runOptions) splitArgs(line *cli.Call) (names, command []string, err err
 		if len(names) > 1 { // most likely "LOCK sh -c TEXT", which would also take a lock named sh
 			return nil, nil, cli.Usagef("-c goes with one lock; put -- before a command, as in: " +
 				"lockd run nightly -- sh -c 'echo hello'")
+		}
+		if runtime.GOOS == "windows" && os.Getenv("SHELL") == "" { // cmd.exe has its own rules for quotes
+			return nil, nil, cli.Usagef("-c needs SHELL; name the shell after --, as in: " +
+				"lockd run nightly -- cmd /c job.cmd")
 		}
 		command = []string{cmp.Or(os.Getenv("SHELL"), "/bin/sh"), "-c", o.script}
 	}

@@ -1,0 +1,37 @@
+package supervisor
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// unlimited is the end of a permission while there is no command, and the time of an event that is not planned.
+	unlimited = math.MaxInt64
+	// checkInterval is how often the supervisor and the watchdog look at the permission. Timers stand still while the
+	// machine sleeps.
+	checkInterval = time.Second
+	// killInterval is the pause between two attempts to end processes, which may have started others meanwhile.
+	killInterval = 20 * time.Millisecond
+)
+
+// Limits bound the life of a command and of all that it starts.
+type Limits struct {
+	// Remaining returns for how long the command may run on. The time may grow again.
+	Remaining func() time.Duration
+	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
+	// finish before SIGTERM. Neither extends the permission.
+	Grace time.Duration
+	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
+	IsNested bool
+	// LeavesDaemons makes Run return when the command has exited by itself, and leave the other processes running.
+	// A nested supervisor that uses the locks is never left running.
+	LeavesDaemons bool
+	// MaxTime is the time from the command's start until SIGTERM, or 0 for no limit.
+	MaxTime time.Duration
+	// OnExpiry is called when the permission ends and the command gets SIGTERM. It has
+	// the time until SIGKILL.
+	OnExpiry func(left time.Duration)
+	// Report gets messages about processes that are stopped early, or cannot be stopped or signalled.
+	Report func(text string)
+}

@@ -1,0 +1,65 @@
+//go:build unix
+
+package supervisor
+
+import "slices"
+
+func isChildOf(parent int) func(process) bool {
+	return func(p process) bool { return p.parent == parent }
+}
+
+// descendantsOf returns the processes that are roots, and all below them.
+func descendantsOf(all []process, isRoot func(process) bool) (found []process) {
+	children := make(map[int][]process)
+	for _, p := range all {
+		if isRoot(p) {
+			found = append(found, p)
+		} else {
+			children[p.parent] = append(children[p.parent], p)
+		}
+	}
+	for i := 0; i < len(found); i++ {
+		found = append(found, children[found[i].id]...)
+		delete(children, found[i].id)
+	}
+	return found
+}
+
+// lineage follows the descendants of a process that is no subreaper, as on macOS. There, a process whose parent exits
+// becomes a child of init, and nothing shows where it came from. SIGTERM for a script would kill its shell, and the
+// lock would be released while the shell's worker runs on.
+//
+// So a process stays a descendant once it was seen as one. The members of a process group that a descendant has founded
+// count too, which finds a background job whose shell was too quick to be seen. A process that leaves both its parent
+// and such a group between two updates escapes.
+type lineage struct {
+	root   int
+	living []process    // as of the last update
+	groups map[int]bool // that descendants have founded, and that had members then
+}
+
+// newLineage returns the lineage of a process that has just started its first child.
+func newLineage(root, child int) *lineage {
+	return &lineage{root: root, groups: map[int]bool{child: true}}
+}
+
+// update replaces the living descendants with those in a complete list of processes.
+func (l *lineage) update(all []process) {
+	starts := make(map[int]uint64)
+	for _, p := range l.living {
+		starts[p.id] = p.startedAt
+	}
+	found := descendantsOf(all, func(p process) bool {
+		startedAt, wasSeen := starts[p.id]
+		return p.parent == l.root || wasSeen && startedAt == p.startedAt || l.groups[p.group]
+	})
+	// The id of a group is not reused while it has members, so an empty one must be forgotten.
+	groups := make(map[int]bool)
+	for _, p := range found {
+		if p.group == p.id || l.groups[p.group] {
+			groups[p.group] = true
+		}
+	}
+	// A zombie does no work, and the init of a container may never reap it.
+	l.living, l.groups = slices.DeleteFunc(found, func(p process) bool { return p.isZombie }), groups
+}

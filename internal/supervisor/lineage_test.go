@@ -1,0 +1,43 @@
+//go:build unix
+
+package supervisor
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestLineage(t *testing.T) {
+	const initial, root, terminalJob, shell, worker, helper = 1, 10, 9, 20, 30, 40
+	// With a terminal, the command shares its group with processes that are not its own.
+	at := func(id, parent int) process { return process{id: id, parent: parent, group: terminalJob} }
+	in := func(id, parent, group int) process { return process{id: id, parent: parent, group: group} }
+	script := []process{at(shell, root), at(worker, shell)}
+	for name, tt := range map[string]struct {
+		lists [][]process
+		want  []int
+	}{
+		"a script":               {[][]process{script}, []int{shell, worker}},
+		"an orphan":              {[][]process{script, {at(worker, initial)}}, []int{worker}},
+		"the child of an orphan": {[][]process{script, {at(worker, initial), at(helper, worker)}}, []int{worker, helper}},
+		"a reused id":            {[][]process{script, {{id: worker, parent: initial, startedAt: 1}}}, nil},
+		"a zombie":               {[][]process{script, {{id: worker, parent: initial, isZombie: true}}}, nil},
+		"an unseen orphan":       {[][]process{{in(worker, initial, shell)}}, []int{worker}},
+		"a group outlasts its founder": {
+			[][]process{{at(shell, root), in(worker, shell, worker)}, {in(helper, initial, worker)}}, []int{helper},
+		},
+		"a reused group": {[][]process{{}, {in(shell, initial, shell)}}, nil},
+	} {
+		l := newLineage(root, shell)
+		for _, list := range tt.lists {
+			l.update(append([]process{{id: initial, group: initial}, at(terminalJob, initial), in(root, terminalJob, root)}, list...))
+		}
+		var got []int
+		for _, p := range l.living {
+			got = append(got, p.id)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %v, want %v", name, got, tt.want)
+		}
+	}
+}
