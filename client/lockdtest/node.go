@@ -7,13 +7,14 @@
 //	worker.waitUntilStopped()
 //
 // The node keeps its data in a directory of the test and listens on a free port of
-// 127.0.0.1. It ends with the test.
+// 127.0.0.1. It ends with the test. It allows everything, and ignores access tokens.
 package lockdtest
 
 import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -86,6 +87,7 @@ func Start(t testing.TB) *Node {
 	}
 	n := &Node{t: t, addr: rest.Addr().String(), service: service}
 	server := httpapi.NewHTTPServer(httpapi.New(httpapi.Config{ClusterID: service.ClusterID}, service))
+	server.Handler = ignoreAccessTokens(server.Handler)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(&gatedListener{rest, &n.gate}) }) // ends with Shutdown
 	t.Cleanup(func() {
@@ -107,15 +109,26 @@ func Start(t testing.TB) *Node {
 	return n
 }
 
+// ignoreAccessTokens serves clients that have taken the token of a real cluster from the developer's environment. The
+// node would refuse that token as unknown.
+func ignoreAccessTokens(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Del("Authorization")
+		next.ServeHTTP(w, r)
+	})
+}
+
 // Addr returns the address of the REST API, for client.New and LOCKD_ADDR.
 func (n *Node) Addr() string { return n.addr }
 
-// Client returns a client of the node with a TTL of ClientTTL. It is closed when the
-// test ends.
+// Client returns a client of the node with a TTL of ClientTTL. Unlike one from client.New, it ignores the LOCKD_
+// variables of the environment. It is closed when the test ends.
 func (n *Node) Client() *client.Client {
 	c := client.New(n.addr)
 	c.TTL = ClientTTL
-	c.ClusterID = ""                      // LOCKD_CLUSTER_ID names a real cluster
+	// New has taken these from the environment, where they describe a real cluster.
+	c.Credentials, c.ClusterID = client.Credentials{}, ""
+	c.IgnoreLeaderHints, c.ShuffleAddrs = false, false
 	n.t.Cleanup(func() { _ = c.Close() }) // locks that the test has left end with the node
 	return c
 }
