@@ -23,6 +23,10 @@ import (
 	"lockd/lease/leasepb"
 )
 
+// documentURL names the document for the schema compiler. A relative name would be resolved against the working
+// directory, and then not be found again if that has a character that URLs escape.
+const documentURL = "file:///openapi.json"
+
 // document is the decoded OpenAPI document.
 type document struct {
 	root     map[string]any
@@ -47,7 +51,7 @@ func readDocument(t *testing.T) *document {
 	// The document allows additional members, so that clients accept members of later
 	// versions. The server itself must send only documented ones.
 	closeObjects(d.at("components", "schemas"))
-	if err := d.compiler.AddResource("openapi.json", d.root); err != nil {
+	if err := d.compiler.AddResource(documentURL, d.root); err != nil {
 		t.Fatal(err)
 	}
 	return d
@@ -147,7 +151,7 @@ func (d *document) check(t *testing.T, rt *route, a *answered) {
 	if !ok {
 		return // the response is not JSON
 	}
-	schema, err := d.compiler.Compile("openapi.json" + ref)
+	schema, err := d.compiler.Compile(documentURL + ref)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -477,7 +481,7 @@ func TestTheDocumentsParameters(t *testing.T) {
 		}
 	}
 	for name := range d.at("components", "schemas").(map[string]any) {
-		if _, err := d.compiler.Compile("openapi.json#/components/schemas/" + name); err != nil {
+		if _, err := d.compiler.Compile(documentURL + "#/components/schemas/" + name); err != nil {
 			t.Error(err)
 		}
 	}
