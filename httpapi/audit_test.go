@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -110,9 +111,15 @@ func (f *auditFile) replaceBy(make func(path string) error) {
 	}
 }
 
-func (f *auditFile) fillDisk() {
+// makeUnwritable makes all further lines fail, and returns the cause.
+func (f *auditFile) makeUnwritable() error {
 	f.t.Helper()
+	if runtime.GOOS != "linux" { // only Linux has /dev/full
+		f.replaceBy(func(path string) error { return os.Mkdir(path, 0o700) })
+		return syscall.EISDIR
+	}
 	f.replaceBy(func(path string) error { return os.Symlink("/dev/full", path) })
+	return syscall.ENOSPC
 }
 
 // inBubble makes a test run in virtual time, which stands still during a system call. So the audit log never gives up
@@ -160,11 +167,11 @@ func TestNothingIsDoneWithoutItsAuditLine(t *testing.T) {
 				}
 			}
 
-			file.fillDisk()
+			cause := file.makeUnwritable()
 			changes = 0
 			refusal := n.call(rt.method, e.path, e.body).wantProblem(http.StatusServiceUnavailable, "unavailable")
-			if detail := refusal["detail"].(string); !strings.Contains(detail, "no space left") || changes > 0 {
-				t.Errorf("with a full disk: %d changes, %s", changes, detail)
+			if detail := refusal["detail"].(string); !strings.Contains(detail, cause.Error()) || changes > 0 {
+				t.Errorf("with an unwritable log: %d changes, %s", changes, detail)
 			}
 		}))
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -85,7 +84,7 @@ func TestEveryWorkloadCounts(t *testing.T) {
 	}
 }
 
-// The pairs of another service are counted with its errors and the resource usage of its processes.
+// The pairs of another service are counted with its errors.
 func TestMeasurePairs(t *testing.T) {
 	calls := 0
 	everySecondFails := func(context.Context) error {
@@ -95,12 +94,12 @@ func TestMeasurePairs(t *testing.T) {
 		}
 		return nil
 	}
-	r, err := MeasurePairs(t.Context(), Config{Addrs: []string{"other"}, Duration: 200 * time.Millisecond, ServerPIDs: []int{os.Getpid()}},
+	r, err := MeasurePairs(t.Context(), Config{Addrs: []string{"other"}, Duration: 200 * time.Millisecond},
 		[]func(context.Context) error{everySecondFails})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Operations[0].Count == 0 || r.ErrorCounts["connection"] == 0 || r.Servers[0].ContextSwitches == 0 {
+	if r.Operations[0].Count == 0 || r.ErrorCounts["connection"] == 0 {
 		t.Errorf("%+v", r)
 	}
 }
@@ -303,20 +302,6 @@ func TestValidateReportsEveryProblem(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("%v: nothing about %s", err, part)
 		}
-	}
-}
-
-func TestServerResourceUsage(t *testing.T) {
-	pid := os.Getpid()
-	u, err := readUsage([]int{pid})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if u.serverUsages[0].PID != pid || u.ownCPUTime <= 0 {
-		t.Errorf("%+v", u)
-	}
-	if _, err := readUsage([]int{1 << 30}); err == nil {
-		t.Error("got the usage of a process that does not exist")
 	}
 }
 

@@ -137,22 +137,6 @@ const tunQueueLength = 20000
 // tunDeviceMTU is large because each packet costs two system calls.
 const tunDeviceMTU = 9000
 
-func openTUN(name string) (*os.File, error) {
-	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
-	if err != nil {
-		return nil, err
-	}
-	request, err := unix.NewIfreq(name)
-	if err == nil {
-		request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
-	}
-	if err != nil {
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return os.NewFile(uintptr(fd), name), nil
-}
-
 // removeStale removes the namespaces that killed test processes have left. The name of a
 // namespace contains the id of its process.
 func removeStale(t T) {

@@ -21,8 +21,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"github.com/prometheus/procfs"
 )
 
 // T is the part of testing.TB that this package uses. Commands can implement it too.
@@ -357,13 +355,7 @@ func (n *Node) Kill() {
 func (n *Node) Pause() {
 	n.t.Helper()
 	n.Signal(syscall.SIGSTOP)
-	Eventually(n.t, Patience, n.Name+" is stopped", func() bool {
-		threads, err := procfs.AllThreads(n.ProcessID())
-		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
-			stat, err := thread.Stat()
-			return err != nil || stat.State != "T"
-		})
-	})
+	Eventually(n.t, Patience, n.Name+" is stopped", func() bool { return isStopped(n.ProcessID()) })
 }
 
 // Resume continues a paused process.
