@@ -74,11 +74,6 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	buildPrometheusImage(t)
 	t.Parallel()
 	urls := startCluster(t)
-	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
-		healthy := run(t, "docker", "ps", "--quiet", "--filter", "health=healthy",
-			"--filter", "label=com.docker.compose.project="+project)
-		return len(strings.Fields(healthy)) == 3
-	})
 
 	const acquire = "/v1/namespaces/jobs/locks/deploy/acquire"
 	got := proc.PostJSON(urls[0], acquire, map[string]any{"ttl": "1h", "owner": "n1's client"}).RequireStatus(t, 200)
@@ -88,6 +83,12 @@ func TestComposeClusterSurvivesALeader(t *testing.T) {
 	if !strings.Contains(runbook, `id="lockdnoleader"`) {
 		t.Errorf("Prometheus does not serve the runbook: %s", runbook)
 	}
+	// Only now, because the first check takes an interval, which has passed while Prometheus started.
+	proc.Eventually(t, patience, "docker reports healthy nodes", func() bool {
+		healthy := run(t, "docker", "ps", "--quiet", "--filter", "health=healthy",
+			"--filter", "label=com.docker.compose.project="+project)
+		return len(strings.Fields(healthy)) == 3
+	})
 
 	var leader string
 	proc.Eventually(t, patience, "the lock has a leader", func() bool {

@@ -17,7 +17,8 @@ func TestSingleContainerIsReachable(t *testing.T) {
 	addr := proc.FreeAddress(t)
 	// The Dockerfile's first stage needs a registry, so buildLockdImage takes the place of docker build.
 	commands := strings.NewReplacer(
-		"docker build -t lockd .\n", "", "127.0.0.1:8080", addr, "--name lockd", "--name "+name, "lockd-data:", name+":",
+		"docker build -t lockd .\n", "", "127.0.0.1:8080", addr, "lockd-data:", name+":",
+		"--name lockd", "--health-interval 1s --name "+name, // or the test would wait for the first check
 	).Replace(manual.Blocks(t, "docs/install.md", "Docker")[0].Text())
 	remove := func() { run(t, "docker", "rm", "--force", name) }
 	awaitHealthy := func() {
