@@ -17,8 +17,10 @@ func TestImports(t *testing.T) {
 	checked := 0
 	allowed := []string{
 		"lockd/api", "lockd/client", "lockd/client/fence", "lockd/internal/holding", "lockd/internal/redact",
+		"lockd/internal/testing/testenv",
 	}
-	for _, dir := range []string{".", "fence", "../api", "../internal/holding", "../internal/redact"} {
+	dirs := []string{".", "fence", "../api", "../internal/holding", "../internal/redact", "../internal/testing/testenv"}
+	for _, dir := range dirs {
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)

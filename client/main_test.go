@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"lockd/internal/testing/testenv"
 )
 
 // The examples talk to a process of lockd. Package lockdtest would be simpler, but then
@@ -18,6 +20,7 @@ import (
 // TestMain sets LOCKD_ADDR to a node that is ready. It is built before the tests, because with a cold cache that
 // takes longer than the examples wait for a response.
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	// The parallel tests wait for timers, so the number of cores is too low a default.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
@@ -54,7 +57,6 @@ func (n *nodeProcess) start() (err error) {
 	}
 	n.command = exec.Command(binary, "serve", "--data-dir", filepath.Join(n.dir, "data"),
 		"--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--heartbeat=20ms", "--election=100ms")
-	n.command.Env = []string{} // LOCKD_ADDR is none of its settings
 	stdout, err := n.command.StdoutPipe()
 	if err != nil {
 		return err

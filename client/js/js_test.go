@@ -17,12 +17,14 @@ import (
 	"lockd/client/lockdtest"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
+	"lockd/internal/testing/testenv"
 )
 
 // runTimeout only ends a program that hangs.
 const runTimeout = 5 * time.Minute
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	status := m.Run()
 	if err := proc.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

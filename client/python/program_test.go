@@ -18,12 +18,14 @@ import (
 
 	"lockd/client"
 	"lockd/client/lockdtest"
+	"lockd/internal/testing/testenv"
 )
 
 // testTimeout bounds waits for conditions that come about in any case.
 const testTimeout = time.Minute
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	// The parallel tests mostly wait for timers, so the number of cores is too low a default.
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)

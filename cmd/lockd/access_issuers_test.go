@@ -17,12 +17,13 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 	"lockd/internal/testing/testissuer"
 )
 
 func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testenv.ShortTempDir(t)
 	path := func(name string) string { return filepath.Join(dir, name) }
 	ci, pods := testissuer.NewTLS(t), testissuer.New(t)
 	for name, text := range map[string]string{
@@ -152,7 +153,7 @@ func TestIssuersAreManagedAuditedAndRestored(t *testing.T) {
 
 // The last step of a job releases its lock, although nobody could give it a JWT.
 func TestReleaseNeedsNoTokenFile(t *testing.T) {
-	dir, issuer := t.TempDir(), testissuer.New(t)
+	dir, issuer := testenv.ShortTempDir(t), testissuer.New(t)
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	defer node.stop()
 	mustRun(t, "access", "issuer", "add", "ci", "--url", issuer.URL, "--audience", "lockd", "--data-dir", dir)

@@ -13,6 +13,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
+	"lockd/internal/testing/testenv"
 )
 
 // accessClient sends requests under /v1/access to a secured node.
@@ -69,7 +70,7 @@ func decodeAccessResponse[T any](t *testing.T, text string) (decoded T) {
 
 func TestAccessChangesTakeEffectOnce(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	node.authorities = filepath.Join(dir, datadir.Authorities)
 	c := accessClient{t, node, readAdminToken(t, dir)}

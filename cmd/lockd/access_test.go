@@ -17,6 +17,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
+	"lockd/internal/testing/testenv"
 )
 
 // readAdminToken returns the token in a data directory, which only its user can read.
@@ -67,7 +68,7 @@ func (s *served) httpClient(t *testing.T) *http.Client {
 
 func TestSecuredNode(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	node.authorities = filepath.Join(dir, datadir.Authorities)
 	admin := readAdminToken(t, dir)
@@ -146,7 +147,7 @@ func TestSecuredNode(t *testing.T) {
 
 func TestOpenClusterIsSecured(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
 	if status, _, stderr := lockd(t, "access", "token", "me", "admin", "--addr", node.url); status != cli.ExitFailed || !strings.Contains(stderr, "admin.sock") {
 		t.Errorf("a client makes a token of an open cluster: %d %s", status, stderr)
@@ -182,7 +183,7 @@ func TestOpenClusterIsSecured(t *testing.T) {
 // A node that is told to be secured must not serve a cluster that is open.
 func TestSecureNodeRefusesAnOpenCluster(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	start(t, io.Discard, "--data-dir", dir).stop()
 	status, _, stderr := lockd(t, "serve", "--listen=127.0.0.1:0", "--peer-listen=127.0.0.1:0", "--data-dir", dir, "--secure")
 	if status != cli.ExitFailed || !strings.Contains(stderr, "lockd access enable") {
@@ -193,7 +194,7 @@ func TestSecureNodeRefusesAnOpenCluster(t *testing.T) {
 // The user of a token hears in time that it ends, from every command that uses it.
 func TestCommandsTellThatTheirTokenEnds(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	defer node.stop()
 	newToken := func(ttl string) string {

@@ -16,12 +16,13 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
+	"lockd/internal/testing/testenv"
 	"lockd/sharding"
 )
 
 // startLocalSecuredNode starts a node that commands find as on its machine, and returns its data directory.
 func startLocalSecuredNode(t *testing.T) (*served, string) {
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure")
 	t.Cleanup(func() { node.stop() })
 	node.authorities = filepath.Join(dir, datadir.Authorities)

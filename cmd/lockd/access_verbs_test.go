@@ -25,6 +25,7 @@ import (
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/access"
+	"lockd/internal/testing/testenv"
 	"lockd/internal/testing/testissuer"
 )
 
@@ -138,7 +139,7 @@ type verbWalk struct {
 }
 
 func newVerbWalk(t *testing.T) *verbWalk {
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir, "--secure", "--groups", "1", "--election", "2s")
 	t.Cleanup(func() { node.stop() })
 	target, err := url.Parse(node.url)

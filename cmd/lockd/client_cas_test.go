@@ -17,6 +17,7 @@ import (
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/testca"
+	"lockd/internal/testing/testenv"
 )
 
 // clientWith returns a client that presents a certificate, whichever CAs the node names, and resumes TLS sessions.
@@ -71,7 +72,7 @@ func wantExit(t *testing.T, want int, text string, args ...string) (stdout strin
 var ciCertificate = testca.Request{DNSNames: []string{"ci"}}
 
 func TestOpenClusterWithClientCARequiresCertificates(t *testing.T) {
-	c, dir, consul := newCertificateTest(t), t.TempDir(), proc.FreeAddress(t)
+	c, dir, consul := newCertificateTest(t), testenv.ShortTempDir(t), proc.FreeAddress(t)
 	files := c.config.TLS
 	node := start(t, io.Discard, "--data-dir", dir, "--consul-listen", consul,
 		"--tls-cert", files.Cert, "--tls-key", files.Key, "--client-ca", files.ClientCA)
@@ -125,7 +126,7 @@ func TestClientCertificateIsNotReplacedByTheAdminToken(t *testing.T) {
 func TestRemovedClientCAEndsWaitsAndStreams(t *testing.T) {
 	for _, mode := range []string{"issued certificate", "broken own certificate"} {
 		t.Run(mode, func(t *testing.T) {
-			c, kept, dir := newCertificateTest(t), testca.New(t), t.TempDir()
+			c, kept, dir := newCertificateTest(t), testca.New(t), testenv.ShortTempDir(t)
 			files := c.config.TLS
 			c.write(files.ClientCA, c.read(c.authority.File())+c.read(kept.File()))
 			args := []string{"--data-dir", dir, "--secure", "--client-ca", files.ClientCA}

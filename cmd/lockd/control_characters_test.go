@@ -28,6 +28,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/audit"
+	"lockd/internal/testing/testenv"
 )
 
 // controlText has C0, C1 and bidirectional controls, and a line that must not appear as one.
@@ -107,7 +108,7 @@ func runUntilOutput(t *testing.T, args []string) string {
 }
 
 func TestNoCommandPrintsControlCharacters(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
 	t.Cleanup(func() { node.stop() })
 	t.Setenv("LOCKD_DATA_DIR", t.TempDir())

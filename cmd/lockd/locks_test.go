@@ -18,6 +18,7 @@ import (
 	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 func TestCommandsForLeases(t *testing.T) {
@@ -110,7 +111,7 @@ func TestKeepaliveAfterALostLock(t *testing.T) {
 
 // A script gets the new secret of its lease from lockd keepalive.
 func TestKeepaliveAfterANewLeaseKey(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	node := start(t, io.Discard, "--data-dir", dir)
 	t.Setenv("LOCKD_ADDR", node.url)
 	run := func(wantStderr, command string) (stdout string) {

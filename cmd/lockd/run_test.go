@@ -22,6 +22,7 @@ import (
 
 	"lockd/client"
 	"lockd/client/lockdtest"
+	"lockd/internal/testing/testenv"
 )
 
 // runMainVariable makes the test binary behave as lockd, because lockd run needs processes
@@ -32,6 +33,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(runMainVariable) != "" {
 		main()
 	}
+	testenv.UnsetLockdVariables()
 	// Most parallel tests wait for timers, so the number of cores is too low a default.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)

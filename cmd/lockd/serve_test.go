@@ -21,6 +21,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/consensus/storage"
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 	"lockd/lease"
 )
 
@@ -105,7 +106,7 @@ func TestNodeKeepsItsLocksOverARestart(t *testing.T) {
 
 // A node that cannot join stops at the first signal, like any other.
 func TestNodeTellsSystemdItsState(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "notify")
+	socket := filepath.Join(testenv.ShortTempDir(t), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)

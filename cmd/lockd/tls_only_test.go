@@ -8,11 +8,12 @@ import (
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/testenv"
 )
 
 func TestWrongPortsNameTheirCure(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "data")
+	dir := filepath.Join(testenv.ShortTempDir(t), "data")
 	secured := strings.TrimPrefix(start(t, io.Discard, "--data-dir", dir, "--secure").url, "https://")
 	open := strings.TrimPrefix(start(t, io.Discard, "--data-dir", t.TempDir()).url, "http://")
 

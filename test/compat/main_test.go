@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 // release is a version whose programs must keep working.
@@ -35,6 +36,7 @@ func releasesSince(t *testing.T, name string) []release {
 }
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	status := m.Run()
 	if err := proc.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -10,12 +10,14 @@ import (
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 	"lockd/test/internal/adapter"
 )
 
 var adapterFlag = flag.String("conformance.adapter", "", "shell command of an adapter to test in place of lockd's own")
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	status := m.Run()
 	if err := proc.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -15,12 +15,14 @@ import (
 	"github.com/hashicorp/consul/api"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 // patience only guards against hanging.
 const patience = time.Minute
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	// The tests mostly wait, so more of them than there are cores can run at once.
 	if err := flag.Set("test.parallel", "4"); err != nil {
 		panic(err)

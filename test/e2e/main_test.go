@@ -13,12 +13,14 @@ import (
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 // defaultParallel replaces the default of -parallel, the number of cores, because the tests mostly wait.
 const defaultParallel = "5"
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	// m.Run parses the command line later, so an explicit -parallel takes precedence.
 	if err := flag.Set("test.parallel", defaultParallel); err != nil {
 		panic(err)

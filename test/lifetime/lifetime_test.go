@@ -9,6 +9,7 @@ import (
 
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
+	"lockd/internal/testing/testenv"
 )
 
 // lastRelease is the commit with which the cluster begins its life.
@@ -24,6 +25,7 @@ var (
 )
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	status := m.Run()
 	if err := proc.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -21,6 +21,7 @@ import (
 	"lockd/internal/testing/manual"
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
+	"lockd/internal/testing/testenv"
 )
 
 // patience only guards against hanging.
@@ -92,6 +93,7 @@ var release struct {
 }
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	var err error
 	if release.dir, err = os.MkdirTemp("", "lockd-release-"); err != nil {
 		log.Fatal(err)

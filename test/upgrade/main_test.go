@@ -14,6 +14,7 @@ import (
 
 	"lockd/internal/testing/proc"
 	"lockd/internal/testing/soak"
+	"lockd/internal/testing/testenv"
 )
 
 var runsAll = flag.Bool("upgrade.all", soak.Enabled(),
@@ -69,6 +70,7 @@ func (v version) binary(t *testing.T) string {
 }
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	// The tests mostly wait for elections, so more of them than there are cores can run at once.
 	if err := flag.Set("test.parallel", "6"); err != nil {
 		panic(err)

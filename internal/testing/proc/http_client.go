@@ -25,6 +25,9 @@ var restClient = newRESTClient()
 
 func newRESTClient() *client.Client {
 	c := client.New()
+	// This runs before TestMain can remove the variables that describe the developer's real cluster.
+	c.Credentials, c.ClusterID = client.Credentials{}, ""
+	c.IgnoreLeaderHints, c.ShuffleAddrs = false, false
 	// It may take long to connect: some tests open 10,000 connections at the same time. The
 	// certificates of nodes are tested elsewhere.
 	c.HTTPClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"lockd/internal/testing/soak"
+	"lockd/internal/testing/testenv"
 	"lockd/test/internal/history"
 )
 
@@ -126,6 +127,7 @@ func TestSeeds(t *testing.T) {
 // A run keeps little memory and allocates much: with the usual setting, the garbage collector
 // would take a quarter of the time.
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	debug.SetGCPercent(400)
 	if soak.Enabled() {
 		// These are defaults: m.Run parses the command line.

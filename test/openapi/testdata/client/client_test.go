@@ -15,9 +15,11 @@ import (
 	"testing"
 
 	"lockd/internal/testing/proc"
+	"lockd/internal/testing/testenv"
 )
 
 func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
 	status := m.Run()
 	if err := proc.RemoveBinary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

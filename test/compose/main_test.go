@@ -1,0 +1,14 @@
+//go:build docker
+
+package compose
+
+import (
+	"testing"
+
+	"lockd/internal/testing/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.UnsetLockdVariables()
+	m.Run()
+}
