@@ -23,7 +23,7 @@ ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 # With LOCKD_CONTAINER, the default of --listen is 0.0.0.0:8080, which a published port can reach.
 ENV LOCKD_DATA_DIR=/data LOCKD_CONTAINER=true
 # Each check starts a process, which costs as much as seconds of an idle node. Docker before 25 cannot build a file
-# with --start-interval, and waits a whole interval for the first check, so the interval is no longer.
+# with --start-interval, and waits a whole interval for the first check, which limits the interval.
 HEALTHCHECK --interval=10s --timeout=2s --start-period=20s --retries=3 CMD ["/lockd", "health"]
 ENTRYPOINT ["/lockd"]
 CMD ["serve"]
