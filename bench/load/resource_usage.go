@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+
+	"lockd/internal/platform"
 )
 
 // resourceUsage is the resource usage of processes from their start to measuredAt.
@@ -19,11 +21,10 @@ type resourceUsage struct {
 
 func readUsage(pids []int) (resourceUsage, error) {
 	u := resourceUsage{measuredAt: time.Now()}
-	var r syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+	var err error
+	if u.ownCPUTime, err = platform.CPUTime(); err != nil {
 		return u, fmt.Errorf("own CPU time: %w", err)
 	}
-	u.ownCPUTime = time.Duration(r.Utime.Nano() + r.Stime.Nano())
 	for _, pid := range pids {
 		s, err := readServerUsage(pid)
 		if err != nil {

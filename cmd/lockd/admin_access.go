@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -18,6 +17,7 @@ import (
 	"lockd/cmd/lockd/datadir"
 	"lockd/internal/access"
 	"lockd/internal/misconfig"
+	"lockd/internal/platform"
 	"lockd/sharding"
 )
 
@@ -28,7 +28,7 @@ func listenForAdmin(dir string, logger zerolog.Logger) net.Listener {
 		logger.Warn().Err(err).Msg("cannot replace the admin socket of an earlier process")
 		return nil
 	}
-	l, err := net.Listen("unix", path) // private by the umask of the process
+	l, err := net.Listen("unix", path) // private by the umask; on Windows, as private as dir
 	if err != nil {
 		logger.Warn().Err(err).Msg("there is no admin socket: \"lockd access recover\" will not work; the path of a socket is at most 107 bytes long")
 		return nil
@@ -68,15 +68,15 @@ func firstToken(dir string) (*access.Token, error) {
 // Kubernetes gives the pod's fsGroup access to all files whenever it mounts the volume.
 func makeTokenPrivate(path string) error {
 	info, err := os.Stat(path)
-	if err != nil || info.Mode().Perm()&0o077 == 0 {
+	if err != nil || !platform.HasFileModes || info.Mode().Perm()&0o077 == 0 {
 		return err
 	}
 	groups, err := os.Getgroups()
 	if err != nil {
 		return err
 	}
-	stat := info.Sys().(*syscall.Stat_t)
-	isOwn := int(stat.Uid) == os.Geteuid() && slices.Contains(append(groups, os.Getegid()), int(stat.Gid))
+	user, group := platform.FileOwner(info)
+	isOwn := user == os.Geteuid() && slices.Contains(append(groups, os.Getegid()), group)
 	if !isOwn || info.Mode().Perm()&0o007 != 0 {
 		return misconfig.Errorf("%s: others may know this token: delete the file", path)
 	}

@@ -2,7 +2,8 @@ package main
 
 import (
 	"fmt"
-	"syscall"
+
+	"lockd/internal/platform"
 )
 
 // fileLimits divides the files that the process may open. At least a quarter is left for
@@ -25,11 +26,11 @@ const (
 // readFileLimits divides the process's limit of open files. The Go runtime has already
 // raised that limit to its maximum.
 func readFileLimits() (fileLimits, error) {
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+	limit, err := platform.MaxOpenFiles()
+	if err != nil {
 		return fileLimits{}, fmt.Errorf("read the limit of open files: %w", err)
 	}
-	return divideFileLimit(int(min(limit.Cur, assumedMaxFiles))), nil
+	return divideFileLimit(int(min(limit, assumedMaxFiles))), nil
 }
 
 func divideFileLimit(files int) fileLimits {

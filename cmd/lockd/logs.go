@@ -15,7 +15,7 @@ import (
 // which the caller must close. dropped is called for each dropped line.
 func newLogger(c Config, out io.Writer, dropped func()) (zerolog.Logger, *cli.LogWriter) {
 	sink := printable.Writer(out)
-	if c.LogFormat == "console" || (c.LogFormat == "auto" && cli.IsTerminal(out)) {
+	if c.LogFormat == "console" || (c.LogFormat == "auto" && cli.IsANSITerminal(out)) {
 		sink = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: escapeConsoleFields}
 	}
 	w := cli.NewLogWriter(sink, dropped, reportDropped)

@@ -23,6 +23,7 @@ import (
 	"lockd/cmd/lockd/cli"
 	"lockd/cmd/lockd/clientcmd"
 	"lockd/internal/cmdline"
+	"lockd/internal/platform"
 )
 
 // privateUmask makes all files of the process private to its user. The stored data
@@ -38,7 +39,7 @@ func main() {
 	}
 	ctx := context.Background()
 	if args[0] != "run" { // the command of lockd run inherits the umask and the signals
-		syscall.Umask(privateUmask)
+		platform.SetUmask(privateUmask)
 		var stop func()
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 		context.AfterFunc(ctx, stop) // a second signal then ends the process at once
@@ -108,7 +109,7 @@ func program() *cobra.Command {
 		&cobra.Command{
 			Use: "man DIRECTORY", Short: "write the man pages to a directory", Args: cobra.ExactArgs(1),
 			RunE: func(_ *cobra.Command, args []string) error {
-				syscall.Umask(0o022) // others may read them
+				platform.SetUmask(0o022) // others may read them
 				addExamples(root)
 				header := &doc.GenManHeader{Source: "lockd " + version, Manual: "lockd manual"}
 				return doc.GenManTree(root, header, args[0])

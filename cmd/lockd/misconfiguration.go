@@ -12,6 +12,7 @@ import (
 
 	"lockd/cmd/lockd/cli"
 	"lockd/internal/misconfig"
+	"lockd/internal/platform"
 )
 
 // configExitVariable has the exit status of lockd serve for a wrong configuration, for a supervisor that restarts the
@@ -43,15 +44,9 @@ func applyConfigExit(serve *cobra.Command) {
 	}
 }
 
-// wrongSettingErrnos are the system's responses to a wrong path or a privileged port. Others may pass: a full disk, an
-// I/O error, a port in use, an address that the machine does not have yet.
-var wrongSettingErrnos = []syscall.Errno{
-	syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.EACCES, syscall.EROFS, syscall.ELOOP, syscall.ENAMETOOLONG,
-}
-
 // markWrongSetting marks an error from opening the file or the port that a setting names, unless it may pass.
 func markWrongSetting(err error) error {
-	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(wrongSettingErrnos, errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(platform.WrongSettingErrnos, errno) {
 		return misconfig.Errorf("%w", err)
 	}
 	return err

@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
 
 	"lockd/consensus"
 	"lockd/consensus/storage"
@@ -20,6 +19,7 @@ import (
 	"lockd/internal/access"
 	"lockd/internal/audit"
 	"lockd/internal/listener"
+	"lockd/internal/platform"
 	"lockd/lease"
 	"lockd/metrics"
 	"lockd/sharding"
@@ -94,7 +94,7 @@ func openStoreWithLimits(
 	dir string, timeout time.Duration, memoryBytes int64, logger zerolog.Logger, fatal func(error),
 ) (*storage.PebbleStore, error) {
 	// The store could not tell this from a directory that another process has locked.
-	if err := unix.Access(dir, unix.W_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
+	if err := platform.CheckDirAccess(dir); err != nil {
 		return nil, fmt.Errorf("data-dir: %s must be a directory to which this user can write: %w", dir, err)
 	}
 	if err := storage.MakePrivate(dir); err != nil {

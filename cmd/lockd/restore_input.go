@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/platform"
 )
 
 // stdinPath stands for standard input in --from.
@@ -76,14 +77,7 @@ func (r *restoreOptions) createUnnamedFile() (*os.File, error) {
 	if info, err := os.Stat(r.config.DataDir); err == nil && info.IsDir() {
 		dir = r.config.DataDir
 	}
-	f, err := os.CreateTemp(dir, "lockd-restore-*")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(f.Name()); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
+	return platform.CreateTransientFile(dir, "lockd-restore-")
 }
 
 // copyArchive copies a zip archive of at most limit bytes, or of any size for 0.

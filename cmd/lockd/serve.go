@@ -25,6 +25,7 @@ import (
 	"lockd/internal/audit"
 	"lockd/internal/cmdline"
 	"lockd/internal/listener"
+	"lockd/internal/platform"
 	"lockd/metrics"
 	"lockd/sharding"
 )
@@ -202,7 +203,7 @@ func openAuditLog(c Config, logger zerolog.Logger) (l *audit.Log, closeLog func(
 // change.
 func listenLimited(setting, addr string, connections int, logger zerolog.Logger) (*listener.Listener, error) {
 	l, err := listener.Listen(addr, connections, logger)
-	if errors.Is(err, syscall.EADDRINUSE) {
+	if errors.Is(err, platform.ErrAddressInUse) {
 		return nil, fmt.Errorf("%s: %s is in use, perhaps by another lockd; set another address with --%s", setting, addr, setting)
 	}
 	if err != nil {

@@ -6,12 +6,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"lockd/internal/platform"
 )
 
 // MakePrivate removes all permissions of other users from a data directory and its files,
 // among them the key that signs leases. New files get their permissions from the umask of
-// the process. A missing directory is not an error.
+// the process. A missing directory is not an error. On Windows, it does nothing.
 func MakePrivate(dir string) error {
+	if !platform.HasFileModes {
+		return nil
+	}
 	info, err := os.Stat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -13,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
+
+	"lockd/internal/platform"
 )
 
 // Pebble's settings suit a raft log: each entry is written once, soon deleted after a
@@ -92,7 +94,7 @@ func (s *PebbleStore) lockDataDir(cfg PebbleConfig) error {
 		s.dataDirLock = lock
 		return nil
 	// vfs.Default reports a lock of the same process only by this text.
-	case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EACCES), err.Error() == "lock held by current process":
+	case platform.IsLockedByOther(err), err.Error() == "lock held by current process":
 		return fmt.Errorf("data directory %s is in use by another lockd", cfg.Dir)
 	default:
 		return fmt.Errorf("lock data directory %s: %w", cfg.Dir, err)

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -14,6 +13,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"lockd/internal/platform"
 )
 
 // peer is another node to which this node connects. keepConnected opens a new link when
@@ -68,7 +69,7 @@ func (p *peer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	p.isRefusing.Store(false) // an attempt that gets no response takes long to fail
 	conn, err := dial(ctx, addr)
-	p.isRefusing.Store(errors.Is(err, syscall.ECONNREFUSED))
+	p.isRefusing.Store(errors.Is(err, platform.ErrConnectionRefused))
 	return conn, err
 }
 

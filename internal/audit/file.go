@@ -1,9 +1,10 @@
 package audit
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
+
+	"lockd/internal/platform"
 )
 
 // appendLine returns when a line is on disk. It opens the file for each line, so a new file begins
@@ -31,7 +32,7 @@ func prepareFile(file *os.File) error {
 	if err != nil || !info.Mode().IsRegular() {
 		return err
 	}
-	if info.Mode().Perm()&0o077 != 0 {
+	if platform.HasFileModes && info.Mode().Perm()&0o077 != 0 {
 		if err := file.Chmod(0o600); err != nil {
 			return err
 		}
@@ -46,9 +47,5 @@ func prepareFile(file *os.File) error {
 		}
 		return err // the name was made durable before the first line
 	}
-	dir, err := os.Open(filepath.Dir(file.Name()))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return platform.SyncDir(filepath.Dir(file.Name()))
 }

@@ -16,11 +16,11 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"lockd/internal/platform"
 	"lockd/internal/printable"
 	"lockd/internal/redact"
 )
@@ -104,7 +104,7 @@ func New(logger zerolog.Logger) *Log { return &Log{logger: logger} }
 // that cannot be written to the file go to the logger.
 func Open(path, node string, logger zerolog.Logger) (*Log, error) {
 	l := &Log{logger: logger, node: node, path: path, maxDelay: maxLineDelay, writing: make(chan struct{}, 1), stop: make(chan struct{})}
-	if err := appendLine(path, nil); err != nil && !errors.Is(err, syscall.ENOSPC) {
+	if err := appendLine(path, nil); err != nil && !errors.Is(err, platform.ErrDiskFull) {
 		return nil, err
 	}
 	l.reporter.Go(l.reportRefusals)

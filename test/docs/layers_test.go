@@ -29,7 +29,8 @@ var layers = [][]string{
 	},
 	{
 		"docs", "internal/boundedlog", "internal/formats", "internal/holding", "internal/links",
-		"internal/listener/handshake", "internal/lockhistory", "internal/overload", "internal/printable", "internal/redact",
+		"internal/listener/handshake", "internal/lockhistory", "internal/overload", "internal/platform",
+		"internal/printable", "internal/redact",
 	},
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/mattn/go-isatty"
 
+	"lockd/internal/platform"
 	"lockd/internal/printable"
 )
 
@@ -91,6 +92,11 @@ func (w *LogWriter) writeLoop(out io.Writer, recovered func(io.Writer, int)) {
 func IsTerminal(out io.Writer) bool {
 	f, ok := out.(*os.File)
 	return ok && isatty.IsTerminal(f.Fd())
+}
+
+// IsANSITerminal reports whether an output is a terminal that interprets escape sequences. On Windows, it enables them.
+func IsANSITerminal(out io.Writer) bool {
+	return IsTerminal(out) && platform.EnableEscapeSequences(out.(*os.File))
 }
 
 // SanitizeText turns a text from the network into one line that cannot act on the terminal: see printable.Line.

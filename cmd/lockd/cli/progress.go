@@ -23,7 +23,7 @@ type Progress struct {
 
 // StartProgress returns a Progress that writes to out. The caller must call Close before it prints anything else.
 func StartProgress(out io.Writer) *Progress {
-	if !IsTerminal(out) {
+	if !IsANSITerminal(out) {
 		return &Progress{stop: func() {}}
 	}
 	return startProgressOnTerminal(out)

@@ -160,7 +160,7 @@ const (
 // interrupted, the change continues, and the error says so.
 func (c *clusterCall) followChange(ctx context.Context, id string, others []string) error {
 	c.addNodes(others...)
-	show := &changeProgress{output: c.Stderr, isTerminal: cli.IsTerminal(c.Stderr)}
+	show := &changeProgress{output: c.Stderr, isTerminal: cli.IsANSITerminal(c.Stderr)}
 	v, answer, err := c.pollChange(ctx, id, show)
 	show.clearLine()
 	hint := fmt.Sprintf("\"lockd cluster wait %[1]s\" waits for it again, \"lockd cluster cancel %[1]s\" cancels it", cli.SanitizeText(id))

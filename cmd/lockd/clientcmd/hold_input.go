@@ -14,8 +14,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
-
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
 )
@@ -34,10 +32,7 @@ var (
 func checkHoldInput() error {
 	const advice = `start it with a pipe, or use "lockd run NAME -- COMMAND"`
 	if cli.IsTerminal(os.Stdin) {
-		// The first read would stop a background job, and its renewals with it. The call fails for a terminal that does
-		// not control this process, which has no such jobs.
-		foreground, err := unix.IoctlGetInt(unix.Stdin, unix.TIOCGPGRP)
-		if err == nil && foreground != syscall.Getpgrp() {
+		if isBackgroundJob() { // the first read would stop it, and its renewals with it
 			return errors.New("a background job cannot read its terminal, so it would lose the lock; " + advice)
 		}
 		return nil
@@ -62,8 +57,6 @@ func pipeInfo(stream any) fs.FileInfo {
 	return info
 }
 
-func isSamePipe(a, b any) bool { return os.SameFile(pipeInfo(a), pipeInfo(b)) }
-
 // handleHoldSignals returns a context that is cancelled by a signal at a terminal. Under a program, nothing cancels
 // it: Ctrl-C and service managers signal a whole group of processes, and the program may still be finishing its step.
 func handleHoldSignals(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -71,8 +64,7 @@ func handleHoldSignals(ctx context.Context) (context.Context, context.CancelFunc
 	if cli.IsTerminal(os.Stdin) {
 		return signal.NotifyContext(ctx, syscall.SIGHUP) // main has added SIGINT and SIGTERM
 	}
-	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGABRT, syscall.SIGTERM,
-		syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU)
+	ignoreGroupSignals()
 	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
@@ -89,10 +81,7 @@ func acquireUnlessInput(
 		return nil, err
 	}
 	interrupted, interrupt := context.WithCancelCause(ctx)
-	go func() {
-		_, err := awaitInput(nil) // cannot be interrupted, so it may end with the process
-		interrupt(err)
-	}()
+	go func() { interrupt(awaitInput()) }() // cannot be interrupted, so it may end with the process
 	wait, cancelWait := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(interrupted, func() { cancelWait(nil) })
 	l, err := acquire(wait)
@@ -108,7 +97,7 @@ func acquireUnlessInput(
 
 // checkNoInput returns an error if the input has data, or has ended. It does not block.
 func checkNoInput() error {
-	isReady, err := awaitInput(new(unix.Timeval))
+	isReady, err := isInputReady()
 	if err != nil || !isReady {
 		return err
 	}
@@ -116,19 +105,6 @@ func checkNoInput() error {
 		return fmt.Errorf("the wait was withdrawn: %w", explainEndOfInput(err))
 	}
 	return errEarlyInput
-}
-
-// awaitInput reports whether a read of the input would return, after waiting for that until the timeout, or without a
-// limit if that is nil. It uses select(2) because poll(2) does not support terminals on macOS.
-func awaitInput(timeout *unix.Timeval) (bool, error) {
-	for {
-		var inputs unix.FdSet
-		inputs.Set(unix.Stdin)
-		ready, err := unix.Select(unix.Stdin+1, &inputs, nil, nil, timeout)
-		if !errors.Is(err, unix.EINTR) {
-			return ready > 0, os.NewSyscallError("select", err)
-		}
-	}
 }
 
 // readQuestions calls ask for each line before releaseLine or the end of the input, and returns which of these it was.

@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,8 +9,6 @@ import (
 	"sync"
 	"time"
 	"unicode"
-
-	"golang.org/x/sys/unix"
 
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
@@ -182,17 +179,5 @@ func closeHoldOutput(out io.Writer) error {
 	if out != io.Writer(os.Stdout) || pipeInfo(out) == nil {
 		return nil
 	}
-	if isSamePipe(out, os.Stdin) { // one socket for both directions
-		return unix.Shutdown(unix.Stdout, unix.SHUT_WR)
-	}
-	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
-	if err != nil {
-		return errors.Join(err, os.Stdout.Close())
-	}
-	defer null.Close()
-	// The descriptors are replaced because the next connection would get the number of a closed one.
-	if isSamePipe(out, os.Stderr) {
-		err = unix.Dup2(int(null.Fd()), unix.Stderr)
-	}
-	return errors.Join(err, unix.Dup2(int(null.Fd()), unix.Stdout))
+	return closeOutputPipe()
 }

@@ -8,7 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
+
+	"lockd/internal/platform"
 )
 
 // Default is the data directory of a node that was started without one.
@@ -59,11 +60,7 @@ func ReplaceFile(path string, content []byte) error {
 	if err := os.Rename(temporary, path); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return platform.SyncDir(filepath.Dir(path))
 }
 
 // giveToOwner gives a new file to the owner of its directory. The node of a package runs as another
@@ -73,6 +70,5 @@ func giveToOwner(f *os.File, dir string) error {
 	if err != nil || os.Geteuid() != 0 {
 		return err
 	}
-	owner := info.Sys().(*syscall.Stat_t)
-	return f.Chown(int(owner.Uid), int(owner.Gid))
+	return f.Chown(platform.FileOwner(info))
 }

@@ -47,9 +47,9 @@ func intendedPath(written string) (string, error) {
 		return "", fmt.Errorf("%q stands for no value; write a path, or leave the setting out", path)
 	case strings.HasPrefix(path, "--"):
 		return "", fmt.Errorf("%q is a flag; the path before it is missing", path)
-	case variable.MatchString(path):
+	case variable.MatchString(filepath.ToSlash(path)):
 		return "", fmt.Errorf("%q has a variable, which lockd does not expand; write the full path", path)
-	case strings.HasPrefix(path, "~/"):
+	case strings.HasPrefix(filepath.ToSlash(path), "~/"):
 		home, err := os.UserHomeDir()
 		if err != nil {
 			return "", fmt.Errorf("%q: %w; write the full path", path, err)
