@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -68,6 +69,7 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 	m := metrics.New(registry, c.MetricsNamespaces...)
 	logger, logs := newLogger(c, stderr, m.CountDroppedLine)
 	defer logs.Close()
+	warnOutsideLinux(runtime.GOOS, logger)
 	c.logIgnoredVariables(logger)
 	limitGoMemory(logger)
 
@@ -179,6 +181,13 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 		// error, its state may be wrong, or the disk may refuse writes.
 		servers.closeAll()
 		return context.Cause(failure)
+	}
+}
+
+// warnOutsideLinux warns on a system where no node has been tested with crashes and disk faults.
+func warnOutsideLinux(system string, logger zerolog.Logger) {
+	if system != "linux" {
+		logger.Warn().Str("system", system).Msg("this node is for development only: run production nodes on Linux")
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/rs/zerolog"
 
 	"lockd/api"
 	"lockd/cmd/lockd/cli"
@@ -377,5 +378,15 @@ func TestRunWithTimeoutDoesNotWaitForAHungFunction(t *testing.T) {
 	defer close(hung)
 	if err := runWithTimeout(0, func(context.Context) error { <-hung; return nil }); err == nil {
 		t.Error("it ended")
+	}
+}
+
+func TestNodeOutsideLinuxIsForDevelopment(t *testing.T) {
+	for system, wantsWarning := range map[string]bool{"linux": false, "darwin": true, "windows": true} {
+		var log strings.Builder
+		warnOutsideLinux(system, zerolog.New(&log))
+		if strings.Contains(log.String(), "for development") != wantsWarning {
+			t.Errorf("%s: the log is %q", system, &log)
+		}
 	}
 }
