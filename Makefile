@@ -6,7 +6,7 @@ MODULES := . $(patsubst %/go.mod,%,$(wildcard bench/*/go.mod test/*/go.mod))
 
 # FOR sets the length of soak, sim and lifetime, such as FOR=1h. STEPS="a b" selects steps of ci and soak.
 
-.PHONY: run test generate docs lint lint-scripts ci soak sim lifetime
+.PHONY: run test generate docs lint lint-windows lint-scripts ci soak sim lifetime
 
 run:
 	go run ./cmd/lockd
@@ -25,13 +25,18 @@ docs:
 	UPDATE_DOCS=1 go test -p 1 -count=1 -run ^TestGenerated $$(grep -rl --include='*_test.go' '^func TestGenerated' . | \
 		xargs dirname | sort -u)
 
-lint:
+lint: lint-windows
 	@files=$$(gofmt -l .) && test -z "$$files" || { echo "not formatted: $$files"; exit 1; }
 	go vet ./...
 	@staticcheck=$$(go tool -n staticcheck) && for module in $(MODULES); do \
 		echo "go mod tidy, go vet and staticcheck in $$module"; \
 		(cd $$module && go mod tidy -diff && go vet -tags $(TAGS) ./... && "$$staticcheck" -tags $(TAGS) ./...) || exit 1; \
 	done
+
+# Vets the product, with all of our packages that it imports. The tests do not compile for Windows.
+lint-windows:
+	go run -exec 'env GOOS=windows GOARCH=amd64' ./test/internal/crossvet -test=false \
+		$$(GOOS=windows go list -deps ./cmd/lockd ./client/... | grep '^lockd/')
 
 # All Python files except lockd.py and its modules, whose stub is checked in their place. Tests need no types.
 PYTHON_FILES = $(filter-out client/python/lockd.py client/python/src/%, \

@@ -8,7 +8,7 @@ set -euo pipefail
 umask 022
 out=$(realpath "${1:?usage: deploy/release.sh DIRECTORY [GOOS/GOARCH...]}")
 shift
-[ $# -gt 0 ] || set -- linux/amd64 linux/arm64 darwin/arm64
+[ $# -gt 0 ] || set -- linux/amd64 linux/arm64 darwin/arm64 windows/amd64
 cd "$(dirname "$0")/.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -61,6 +61,7 @@ done
 for target; do
   system=${target%/*} architecture=${target#*/}
   binary=$out/lockd_${version}_${system}_$architecture
+  [ "$system" != windows ] || binary+=.exe
   GOOS=$system GOARCH=$architecture build "$binary"
   [ "$system" != linux ] || package "$binary" "$architecture"
 done
