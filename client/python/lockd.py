@@ -115,6 +115,11 @@ _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the grou
 _MAX_BRIEF_TERMS = 3
 _MAX_HINTS = 1024  # namespaces whose leader is remembered
 _MAX_IDLE = 64  # connections, of all clients
+# The sockets of one loop, if it has to use select(), which takes only 512 on Windows. Waits leave room for requests that
+# end soon, and those for releases. Renewals have a loop of their own.
+_MAX_SELECTED = 512
+_MAX_SELECTED_FOR_CALLS = 480
+_MAX_SELECTED_FOR_WAITS = 448
 _MAX_RESPONSE_BYTES = 16 << 20
 
 
@@ -3337,6 +3342,7 @@ class _Request:
         head = self.build_head()
         context = self.client._tls.context() if self.url.scheme == "https" else None
         nodes = (yield from self.locate()) if self.url.is_name else [self.node]
+        self.check_selector()
         failures = []
         for node in nodes:  # a server may listen on IPv4 or IPv6 alone
             if failures and not self.lacks_file:
@@ -3365,6 +3371,23 @@ class _Request:
         yield from self.connection.write(head + self.body)
         self.connection.received, self.connection.idle_since = b"", _clock()
         return (yield from self.connection.read_response())
+
+    def check_selector(self) -> None:
+        """Raise OSError if the loop cannot watch one more socket. The caller retries, as after any lack of files.
+
+        All other requests of the loop that have a connection are in its selector now, so the count is exact.
+        """
+        if not isinstance(self.loop.selector, selectors.SelectSelector):
+            return
+        if self.message.is_from_holder:
+            limit = _MAX_SELECTED
+        elif self.timeout > _CALL_TIMEOUT:  # it waits at the node
+            limit = _MAX_SELECTED_FOR_WAITS
+        else:
+            limit = _MAX_SELECTED_FOR_CALLS
+        if len(self.loop.selector.get_map()) >= limit:
+            self.lacks_file = True
+            raise OSError("too many calls of this process are waiting: select() takes only %d sockets" % _MAX_SELECTED)
 
     def build_head(self) -> bytes:
         host = self.url.netloc if self.url.netloc.isascii() else self.url.netloc.encode("idna").decode()
@@ -3538,7 +3561,8 @@ class _Connection:
         yield selectors.EVENT_WRITE, end
         code = self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
-            raise OSError(code, os.strerror(code))
+            name = errno.errorcode.get(code, "")
+            raise OSError(code, name if name.startswith("WSA") else os.strerror(code))  # which lacks those of Winsock
 
     def shake_hands(self, end: float) -> "Iterator[tuple[int, float]]":
         host = self.node.address.host

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import http.client
 import io
 import math
@@ -55,7 +56,8 @@ class _Connection:
         yield selectors.EVENT_WRITE, end
         code = self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
-            raise OSError(code, os.strerror(code))
+            name = errno.errorcode.get(code, "")
+            raise OSError(code, name if name.startswith("WSA") else os.strerror(code))  # which lacks those of Winsock
 
     def shake_hands(self, end: float) -> "Iterator[tuple[int, float]]":
         host = self.node.address.host

@@ -6,6 +6,7 @@ import errno
 import json
 import math
 import re
+import selectors
 import socket
 from typing import TYPE_CHECKING, Any, Callable, Generator
 
@@ -17,7 +18,10 @@ from .loop import _Loop
 from .messages import _Message
 from .responses import _error_of, _parse_answer
 from .retry import _is_served
-from .settings import _CALL_TIMEOUT, _CONNECT_TIMEOUT, _DNS_PATIENCE, _HEDGE_DELAY
+from .settings import (
+    _CALL_TIMEOUT, _CONNECT_TIMEOUT, _DNS_PATIENCE, _HEDGE_DELAY, _MAX_SELECTED, _MAX_SELECTED_FOR_CALLS,
+    _MAX_SELECTED_FOR_WAITS,
+)
 
 if TYPE_CHECKING:
     from .client import Client
@@ -112,6 +116,7 @@ class _Request:
         head = self.build_head()
         context = self.client._tls.context() if self.url.scheme == "https" else None
         nodes = (yield from self.locate()) if self.url.is_name else [self.node]
+        self.check_selector()
         failures = []
         for node in nodes:  # a server may listen on IPv4 or IPv6 alone
             if failures and not self.lacks_file:
@@ -140,6 +145,23 @@ class _Request:
         yield from self.connection.write(head + self.body)
         self.connection.received, self.connection.idle_since = b"", _clock()
         return (yield from self.connection.read_response())
+
+    def check_selector(self) -> None:
+        """Raise OSError if the loop cannot watch one more socket. The caller retries, as after any lack of files.
+
+        All other requests of the loop that have a connection are in its selector now, so the count is exact.
+        """
+        if not isinstance(self.loop.selector, selectors.SelectSelector):
+            return
+        if self.message.is_from_holder:
+            limit = _MAX_SELECTED
+        elif self.timeout > _CALL_TIMEOUT:  # it waits at the node
+            limit = _MAX_SELECTED_FOR_WAITS
+        else:
+            limit = _MAX_SELECTED_FOR_CALLS
+        if len(self.loop.selector.get_map()) >= limit:
+            self.lacks_file = True
+            raise OSError("too many calls of this process are waiting: select() takes only %d sockets" % _MAX_SELECTED)
 
     def build_head(self) -> bytes:
         host = self.url.netloc if self.url.netloc.isascii() else self.url.netloc.encode("idna").decode()
