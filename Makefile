@@ -1,5 +1,5 @@
 # The build tags of tests; docs/design/testing.md describes them.
-TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance
+TAGS := slow,soak,python,tools,root,docker,promtool,chaos,curl,upgrade,browser,systemd,conformance,wine
 
 # The Go modules. Suites with dependencies of their own have their own.
 MODULES := . $(patsubst %/go.mod,%,$(wildcard bench/*/go.mod test/*/go.mod))
@@ -45,7 +45,7 @@ PYTHON_SOURCE = $(foreach file,$(filter-out %_test.py,$(PYTHON_FILES)),$(if $(fi
 
 # The linters are Debian's.
 lint-scripts:
-	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh deploy/with-lock
+	shellcheck --external-sources .ci/run .ci/soak .ci/steps.sh deploy/with-lock test/wine/set-up.sh
 	/usr/bin/flake8 --max-line-length 120 $(PYTHON_FILES)
 	/usr/bin/mypy --strict --python-version 3.8 --cache-dir /dev/null $(PYTHON_SOURCE)
 	NODE_PATH=/usr/share/nodejs /usr/bin/eslint --config client/js/.eslintrc.json client/js test/internal/adapter \
