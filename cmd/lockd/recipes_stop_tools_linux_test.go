@@ -19,8 +19,8 @@ import (
 	"lockd/internal/testing/proc"
 )
 
-// platform is how a job is started and stopped.
-type platform struct {
+// jobPlatform is how a job is started and stopped.
+type jobPlatform struct {
 	shell      string // runs the job's file; with "", the job is a command line that no shell waits for
 	signal     syscall.Signal
 	isForGroup bool
@@ -28,13 +28,13 @@ type platform struct {
 
 var (
 	// GitHub's runner signals only the step's shell. Its SIGTERM comes 7.5 seconds later, which is too late.
-	githubRunner = platform{"bash -e", syscall.SIGINT, false}
-	gitlabRunner = platform{"bash -e", syscall.SIGTERM, true} // the shell executor
+	githubRunner = jobPlatform{"bash -e", syscall.SIGINT, false}
+	gitlabRunner = jobPlatform{"bash -e", syscall.SIGTERM, true} // the shell executor
 	// systemd with KillMode=mixed, and the kubelet, signal only the main process.
-	serviceManager = platform{"", syscall.SIGTERM, false}
+	serviceManager = jobPlatform{"", syscall.SIGTERM, false}
 	// cron cannot stop a job, so an operator signals its process group.
-	cronOperator = platform{"sh", syscall.SIGTERM, true}
-	ctrlC        = platform{"bash", syscall.SIGINT, true}
+	cronOperator = jobPlatform{"sh", syscall.SIGTERM, true}
+	ctrlC        = jobPlatform{"bash", syscall.SIGINT, true}
 )
 
 // recipeJob is a running job. Its output ends when all its processes have exited.
@@ -44,7 +44,7 @@ type recipeJob struct {
 	output io.Reader
 }
 
-func (h *recipeHost) startJob(p platform, script string, env ...string) *recipeJob {
+func (h *recipeHost) startJob(p jobPlatform, script string, env ...string) *recipeJob {
 	h.t.Helper()
 	h.writeFile("job", script+"\n")
 	words := strings.Fields(p.shell + " job")
@@ -74,7 +74,7 @@ func (h *recipeHost) startJob(p platform, script string, env ...string) *recipeJ
 	return &recipeJob{h.t, cmd, output}
 }
 
-func (j *recipeJob) stop(p platform) {
+func (j *recipeJob) stop(p jobPlatform) {
 	target := j.cmd.Process.Pid
 	if p.isForGroup {
 		target = -target
@@ -133,7 +133,7 @@ func TestRecipesStop(t *testing.T) {
 	const step, whole = `- run: (.*lockd run .*)`, `(?s)(.*)`
 	for _, tt := range []struct {
 		page, heading, pattern string
-		platform
+		jobPlatform
 		lock string // "" if the job has a --hold, or several locks to choose from
 	}{
 		{recipes, "A cron job on one of several hosts", `\*  (lockd.*)`, cronOperator, ""},
@@ -158,16 +158,16 @@ func TestRecipesStop(t *testing.T) {
 			}
 			if tt.lock != "" {
 				release := h.hold(tt.lock)
-				job := h.startJob(tt.platform, script)
+				job := h.startJob(tt.jobPlatform, script)
 				h.awaitQueue(tt.lock, 1)
-				job.stop(tt.platform)
+				job.stop(tt.jobPlatform)
 				job.awaitExit()
 				h.awaitQueue(tt.lock, 0)
 				release()
 			}
-			job := h.startJob(tt.platform, script)
+			job := h.startJob(tt.jobPlatform, script)
 			waitForLine(t, job.output, "started")
-			job.stop(tt.platform)
+			job.stop(tt.jobPlatform)
 			if output := job.awaitExit(); !strings.Contains(output, "HOLDER") {
 				t.Errorf("the program did not clean up under its lock:\n%s", output)
 			}
