@@ -376,6 +376,18 @@ func TestShellScriptExample(t *testing.T) {
 		holder.finish()
 		holder.wantExit(0)
 	})
+	// A job that is refused must not run when the holder finishes a moment later, and an outage is no refusal.
+	run("short-wait", func(t *testing.T, s *exampleSite) {
+		holder := s.start(withLock + "migrate")
+		s.awaitWork()
+		s.start("dash with-lock --wait 0 jobs/$NAME migrate").wantFailure(75, "lock_held")
+		holder.finish()
+		holder.wantExit(0)
+		s.wantHolders(1)
+		s.start("env LOCKD_ADDR=http://"+proc.RefusingAddress(t)+" dash with-lock --wait 0 jobs/$NAME true").
+			wantFailure(125, "no node")
+		s.start("dash with-lock --help").wantExit(0)
+	})
 	run("stopped-command-exits-with-0", func(t *testing.T, s *exampleSite) {
 		s.write("polite", politeWork)
 		holder := s.start(withLock + "polite")
@@ -510,14 +522,6 @@ func TestShellScriptExample(t *testing.T) {
 		r := s.start(`env LOCKD_ADDR="http://` + hung.Addr().String() + `,$LOCKD_ADDR" ` + script.command)
 		r.finish()
 		r.wantExit(0)
-		s.wantHolders(1)
-	})
-	run("patience", func(t *testing.T, s *exampleSite) {
-		holder := s.start(script.command)
-		s.awaitWork()
-		s.start("dash with-lock --wait 0 jobs/$NAME migrate").wantExit(75)
-		holder.finish()
-		holder.wantExit(0)
 		s.wantHolders(1)
 	})
 }
