@@ -77,7 +77,8 @@ groups:
           time() - (lock:lockd_lock_last_success_timestamp_seconds:last{namespace="jobs", lock="nightly"}
             or on () vector(0)) > 25 * 3600
         for: 10m
-        labels: {severity: ticket}
+        # An unreported lock has no labels, so only this one keeps the copies of the alert apart.
+        labels: {severity: ticket, name: jobs/nightly}
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ with $labels.lock }}The job {{ $labels.namespace }}/{{ . }} has not succeeded{{ else }}lockd does not report a job that an alert names{{ end }}"
           description: "{{ if not $labels.lock }}Compare the name in this alert's rule with --metrics-locks.{{ else if gt $value 1e9 }}It has never succeeded.{{ else }}Its last success was {{ $value | humanizeDuration }} ago.{{ end }}"

@@ -210,7 +210,7 @@ tests:
       - alertname: LockdJobNotSucceeded
         eval_time: 25h14m
         exp_alerts:
-          - exp_labels: {severity: ticket}
+          - exp_labels: {severity: ticket, name: jobs/nightly}
             exp_annotations:
               summary: lockd does not report a job that an alert names
               description: Compare the name in this alert's rule with --metrics-locks.

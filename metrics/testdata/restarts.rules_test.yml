@@ -18,7 +18,7 @@ tests:
       - alertname: LockdJobNotSucceeded
         eval_time: 50m
         exp_alerts:
-          - exp_labels: {severity: ticket, job: lockd, namespace: jobs, lock: nightly}
+          - exp_labels: {severity: ticket, name: jobs/nightly, job: lockd, namespace: jobs, lock: nightly}
             exp_annotations:
               summary: The job jobs/nightly has not succeeded
               description: Its last success was 1d 2h 0m 0s ago.
