@@ -288,6 +288,7 @@ func TestTake(t *testing.T) {
 		{[]string{"jobs/a"}, cli.ExitUsage, "usage: lockd take"},
 		{[]string{"--reason", "stuck"}, cli.ExitUsage, "usage: lockd take"},
 		{[]string{"jobs/a", "--reason", "stuck", "--token", "999"}, cli.ExitFailed, "no such holder"},
+		{[]string{"jobs/free", "--reason", "retry", "--now"}, cli.ExitFailed, "already free"},
 		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitOK, `taken from "ann"; others can have the lock in 1h0m0s`},
 		{[]string{"jobs/a", "--reason", "stuck"}, cli.ExitFailed, "no holder, but is closed"},
 	} {

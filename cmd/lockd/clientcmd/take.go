@@ -87,6 +87,8 @@ func (c *takeCall) takeLock(ctx context.Context) error {
 			"if all its current and former holders have stopped, use --now without --token")
 	case isClosed:
 		return errors.New("the lock has no holder, but is closed by a lock-delay; --now ends that")
+	case c.token == 0:
+		return errors.New("the lock is already free")
 	}
 	return errors.New("the lock has no such holder; \"lockd status NAME\" shows its holders")
 }
