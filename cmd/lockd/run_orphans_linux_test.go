@@ -59,7 +59,7 @@ func TestRunWithoutASubreaper(t *testing.T) {
 			sh -c "sleep 600 >/dev/null 2>&1 & echo \$! >worker"
 			grep -c "^PPid:.$(cat supervisor)$" /proc/$(cat worker)/status; kill $(cat worker)'`, "0", ""},
 		"a time limit":         {start + `--max-time 2s` + job + free, "123 free", ""},
-		"a lost lock":          {start + job + `lockd take --now --reason test $a >&2; ` + free, "124 free", ""},
+		"a lost lock":          {start + job + `lockd take --reason test $a >&2; ` + free, "124 free", ""},
 		"a forwarded signal":   {start + job + `kill $!; ` + free, "143 free", `("sleep")`},
 		"a killed supervisor":  {start + job + seen + `kill -KILL $(cat supervisor); ` + free, "125 free", "has died"},
 		"a stopped supervisor": {start + job + `kill -STOP $(cat supervisor); ` + free, "124 free", "the lock is lost"},
