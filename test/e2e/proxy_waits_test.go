@@ -82,7 +82,7 @@ func TestLongWaitsThroughNginx(t *testing.T) {
 	url := "http://" + impatientNginx.start(t, n, n, "")
 	loop := replacePattern(t, manual.Blocks(t, "docs/any-language.md", "Waiting")[0].Text(), `-m 50`, "-m 0.7")
 	patientLoop := replacePattern(t, loop, `tries=12`, "tries=1000")
-	withLock := replacePattern(t, manual.Read(t, "deploy/with-lock"), `"\$request" 5`, `"$request" 0.7`)
+	withLock := replacePattern(t, manual.Read(t, "deploy/with-lock"), `"\$request" \$\(\(.*`, `"$request" 0.7`)
 	withFields := func(fields string) string { return replacePattern(t, patientLoop, `"ttl"`, fields+`,"ttl"`) }
 	multilock := withFields(`"locks":[{"namespace":"a","lock":"free"},{"namespace":"jobs","lock":"nightly"}]`)
 
