@@ -57,6 +57,9 @@ func runScript(t *testing.T, binary string, s script, role role) facts {
 		for _, word := range step.action {
 			action = append(action, r.expand(step.label, word))
 		}
+		if role == currentTree && step.label == "metrics" {
+			r.awaitCensus(expectation, action)
+		}
 		res := r.perform(step.label, expectation, action)
 		r.results[step.label] = res
 		if expectation == "-" {
@@ -161,6 +164,14 @@ func (r *scriptRun) perform(label, expectation string, action []string) result {
 		return r.startCommand(label, action).wait()
 	}
 	return result{}
+}
+
+// awaitCensus retries a scrape until it has the metrics that a leader gets only with its first census, seconds after its
+// election. Otherwise they would count as removed whenever the current tree runs a script faster than a release.
+func (r *scriptRun) awaitCensus(expectation string, scrape []string) {
+	proc.Eventually(r.t, patience, "lockd_oldest_hold_seconds is exported", func() bool {
+		return strings.Contains(r.perform("metrics", expectation, scrape).text, "\nlockd_oldest_hold_seconds{")
+	})
 }
 
 // await retries an action until its result meets the expectation.
