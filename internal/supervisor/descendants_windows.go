@@ -1,6 +1,7 @@
 package supervisor
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -37,7 +38,8 @@ func startDescendants(cmd *exec.Cmd, report func(string)) (*descendants, error) 
 		return nil, fmt.Errorf("tie the job object to this process: %w", err)
 	}
 	// Unless it is suspended, the command could start a child before it is in the job. Ctrl-Break needs the group.
-	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.CREATE_SUSPENDED | windows.CREATE_NEW_PROCESS_GROUP}
+	cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, new(syscall.SysProcAttr))
+	cmd.SysProcAttr.CreationFlags = windows.CREATE_SUSPENDED | windows.CREATE_NEW_PROCESS_GROUP
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

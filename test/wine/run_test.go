@@ -4,6 +4,7 @@ package wine
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -171,7 +172,7 @@ func TestExitStatusesOfRun(t *testing.T) {
 
 	script := filepath.Join(t.TempDir(), "job.cmd")
 	must(t, os.WriteFile(script, []byte("@exit /b 3\r\n"), 0o600))
-	lockd(t, url, 3, "run", "w/a", "--", "Z:"+strings.ReplaceAll(script, "/", `\`))
+	lockd(t, url, 3, "run", "w/a", "--", windowsPath(script))
 	lockd(t, url, 127, "run", "w/a", "--", "missing")
 
 	nested := start(t, url, lockdExe, "run", "w/a", "--", lockdExe, "run", "w/a", "--", jobExe, "exit", "0")
@@ -181,3 +182,25 @@ func TestExitStatusesOfRun(t *testing.T) {
 	acquire(t, url, "w/a")
 	lockd(t, url, 75, "run", "-n", "w/a", "--", jobExe, "exit", "0")
 }
+
+func TestArgumentsOfABatchFileStayText(t *testing.T) {
+	url := startCluster(t)
+	script := filepath.Join(t.TempDir(), "my job.BAT")
+	must(t, os.WriteFile(script, []byte("@"+windowsPath(jobExe)+" exit 0 %*\r\n"), 0o600))
+	args := []string{"plain", "x&echo", "a|b", "a<b", "a^b", "k=v", "a b", "", "(!PATH!)", `C:\my dir\`}
+	output := lockd(t, url, 0, append([]string{"run", "w/a", "--", windowsPath(script)}, args...)...)
+	if want := fmt.Sprintf(" %q\n", args); !strings.HasSuffix(output, want) {
+		t.Errorf("the script has received %s, want%s", output, want)
+	}
+
+	acquire(t, url, "w/a") // the refusal comes before the wait
+	for _, arg := range []string{"%PATH%", `a"&echo`, "a\nb"} {
+		for _, path := range []string{windowsPath(script), windowsPath(script) + "."} {
+			refused := start(t, url, lockdExe, "run", "w/a", "--", path, arg)
+			refused.wantExit(126)
+			wantText(t, refused.stderr.String(), "word 2 of the command")
+		}
+	}
+}
+
+func windowsPath(path string) string { return "Z:" + strings.ReplaceAll(path, "/", `\`) }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,7 +95,7 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 	}
 	line.Stderr = messages
 	warnOfSlips(line, names)                           // only here, or the supervisor would print the warnings again
-	if _, err := findCommand(command[0]); err != nil { // before the lock is taken
+	if _, err := resolveCommand(command); err != nil { // before the lock is taken
 		return startError(err)
 	}
 	if s := supervisor.InProcess(); s != nil {
@@ -108,6 +109,18 @@ func (o *runOptions) run(_ context.Context, line *cli.Call) error {
 		return cli.StatusError{Status: exitRunFailed, Err: err}
 	}
 	return cli.StatusError{Status: exit.Status}
+}
+
+// resolveCommand returns the command for the user's words, without its environment and files.
+func resolveCommand(words []string) (*exec.Cmd, error) {
+	path, err := findCommand(words[0])
+	if runtime.GOOS == "windows" && errors.Is(err, exec.ErrNotFound) {
+		return nil, fmt.Errorf("%w; a command of the shell needs the shell, as in: -- cmd /c echo hello", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return supervisor.Command(path, words)
 }
 
 // defaultPath is searched if there is no PATH, as after "env -i".
@@ -309,7 +322,7 @@ func (o *runOptions) awaitRoomForGrace(l *client.Lock) error {
 func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []string, held *heldLocks, runs []outerRun) (
 	*exec.Cmd, error,
 ) {
-	path, err := findCommand(command[0])
+	cmd, err := resolveCommand(command)
 	if err != nil {
 		return nil, err
 	}
@@ -321,8 +334,9 @@ func (o *runOptions) newCommand(s *supervisor.Supervisor, command, names []strin
 	if o.mode() == client.ModePermit { // if the cluster gives no slots, that of an outer run must not pass for one
 		env = slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, slotVariable+"=") })
 	}
-	env = append(append(env, nesting), o.environment(held, names)...)
-	return &exec.Cmd{Path: path, Args: command, Env: env, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}, nil
+	cmd.Env = append(append(env, nesting), o.environment(held, names)...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	return cmd, nil
 }
 
 // closedForTimeout bounds the time for which a command without a lock runs on because no node answers.
