@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -30,7 +32,11 @@ func listenForAdmin(dir string, logger zerolog.Logger) net.Listener {
 	}
 	l, err := net.Listen("unix", path) // private by the umask; on Windows, as private as dir
 	if err != nil {
-		logger.Warn().Err(err).Msg("there is no admin socket: \"lockd access recover\" will not work; the path of a socket is at most 107 bytes long")
+		text := `there is no admin socket: "lockd access recover" will not work`
+		if limit := len(syscall.RawSockaddrUnix{}.Path) - 1; len(path) > limit {
+			text += fmt.Sprintf("; the path of a socket is at most %d bytes long", limit)
+		}
+		logger.Warn().Err(err).Msg(text)
 		return nil
 	}
 	return l

@@ -29,7 +29,7 @@ func (r *restoreOptions) reportAccess(stdout io.Writer, restored sharding.Restor
 		return nil
 	}
 	fmt.Fprintf(stdout, "The directory has no admin token. Use an earlier one, or write one while the node runs: "+
-		"lockd access recover --data-dir %s\n", r.config.DataDir)
+		"lockd access recover --data-dir %s\n", cli.QuoteWord(r.config.DataDir))
 	if r.config.TLS.Cert != "" || r.config.TLS.PeerCert != "" {
 		return nil // clients get no certificate of the cluster's CA
 	}
@@ -61,7 +61,7 @@ func (r *restoreOptions) printNextSteps(stdout io.Writer, restored sharding.Rest
 	c := r.config
 	fmt.Fprintf(stdout, "Leases begin with their full TTL when it is served: "+
 		"%s --name %s --data-dir %s --listen %s --peer-listen %s\n",
-		serve, c.Name, c.DataDir, c.Addrs.Listen, c.Addrs.PeerListen)
+		serve, c.Name, cli.QuoteWord(c.DataDir), cli.QuoteWord(c.Addrs.Listen), cli.QuoteWord(c.Addrs.PeerListen))
 	isJoinedByName := len(c.Cluster.Nodes) > 1 && (!restored.IsSecured || c.TLS.PeerCert != "")
 	if isJoinedByName {
 		fmt.Fprintln(stdout, "When it is ready, start the other nodes of --cluster one at a time, with empty "+

@@ -239,20 +239,6 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 	out := cli.NewLogWriter(stdout, nil, nil)
 	defer out.Close()
 	fmt.Fprintf(out, "lockd %s serves %s\n", c.Name, url)
-	header := ""
-	if c.Secure {
-		token := "$LOCKD_TOKEN"
-		if path := filepath.Join(c.DataDir, datadir.AdminToken); len(c.Cluster.JoinAddrs) == 0 {
-			token = "$(cat " + path + ")"
-		}
-		header = fmt.Sprintf("-H \"Authorization: Bearer %s\" ", token)
-	}
-	if c.TLS.ClientCA != "" && !c.Secure {
-		header = `--cert "$LOCKD_CLIENT_CERT" --key "$LOCKD_CLIENT_KEY" `
-	}
-	if c.servesIssuedCertificate() {
-		header = "--cacert " + filepath.Join(c.DataDir, datadir.Authorities) + " " + header
-	}
 	for len(node.NotReadyGroups()) > 0 {
 		select {
 		case <-time.After(readyPollInterval):
@@ -260,8 +246,7 @@ func announceNode(ctx context.Context, stdout io.Writer, c Config, url string, n
 			return
 		}
 	}
-	const request = `{"ttl":"5m","owner":"me"}`
-	fmt.Fprintf(out, "try: curl %s-d '%s' %s/v1/namespaces/demo/locks/hello/acquire\n", header, request, url)
+	fmt.Fprintln(out, "try:", exampleCommand(c, url))
 	if v, err := node.DescribeCluster(ctx); err == nil && len(v.Nodes) == 2 {
 		fmt.Fprintln(out, "two nodes tolerate no failure: the second one only has a copy; let a third one join")
 	}
@@ -294,4 +279,28 @@ func runWithTimeout(timeout time.Duration, do func(context.Context) error) error
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// exampleCommand returns a command that acquires a lock at the node.
+func exampleCommand(c Config, url string) string {
+	if runtime.GOOS == "windows" { // its two shells have no common way to quote JSON
+		return "lockd run --addr " + url + " demo/hello -- cmd /c echo hello"
+	}
+	dataFile := func(name string) string { return cli.QuoteWord(filepath.Join(c.DataDir, name)) }
+	header := ""
+	if c.Secure {
+		token := "$LOCKD_TOKEN"
+		if len(c.Cluster.JoinAddrs) == 0 {
+			token = "$(cat " + dataFile(datadir.AdminToken) + ")"
+		}
+		header = fmt.Sprintf("-H \"Authorization: Bearer %s\" ", token)
+	}
+	if c.TLS.ClientCA != "" && !c.Secure {
+		header = `--cert "$LOCKD_CLIENT_CERT" --key "$LOCKD_CLIENT_KEY" `
+	}
+	if c.servesIssuedCertificate() {
+		header = "--cacert " + dataFile(datadir.Authorities) + " " + header
+	}
+	const request = `{"ttl":"5m","owner":"me"}`
+	return fmt.Sprintf("curl %s-d '%s' %s/v1/namespaces/demo/locks/hello/acquire", header, request, url)
 }

@@ -96,7 +96,7 @@ func TestServeSecure(t *testing.T) {
 	url := strings.Replace(n.URL, "http:", "https:", 1)
 	t.Setenv("LOCKD_DATA_DIR", n.DataDir) // for the CA and the admin token
 	awaitStart := func(count int) {
-		proc.Eventually(t, proc.Patience, "a ready node", func() bool { return len(n.OutputLines("try: curl")) == count })
+		proc.Eventually(t, proc.Patience, "a ready node", func() bool { return len(n.OutputLines("try: lockd run")) == count })
 	}
 	awaitStart(1)
 	lockd(t, url, 0, "acquire", "--ttl=1h", "w/a")

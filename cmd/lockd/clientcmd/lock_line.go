@@ -82,7 +82,6 @@ func indexOfOperand(line *cli.Call, words []string, n int) int {
 }
 
 var (
-	unquotedWord    = regexp.MustCompile(`^[\w./:,=@+-]+$`)
 	pathLikeWord    = regexp.MustCompile(`^[\w./][\w./-]*$`)
 	urlWithPassword = regexp.MustCompile(`:.*@`)
 )
@@ -97,10 +96,8 @@ func shownLine(words []string, commandLength int) string {
 			return strings.Join(append(shown, "..."), " ")
 		case urlWithPassword.MatchString(word):
 			word = "..."
-		case !unquotedWord.MatchString(word):
-			word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 		}
-		shown = append(shown, word)
+		shown = append(shown, cli.QuoteWord(word))
 	}
 	return strings.Join(shown, " ")
 }

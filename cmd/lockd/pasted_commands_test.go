@@ -1,0 +1,54 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"lockd/cmd/lockd/datadir"
+	"lockd/sharding"
+)
+
+// pastedWords returns the arguments that a program receives if its line in text is pasted into a shell.
+func pastedWords(t *testing.T, text, program string) []string {
+	t.Helper()
+	_, line, _ := strings.Cut(text, program+" ")
+	line, _, _ = strings.Cut(line, "\n")
+	output, err := exec.Command("sh", "-c", `printf '%s\n' `+line).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", line, err, output)
+	}
+	return strings.Split(string(output), "\n")
+}
+
+func TestPrintedCommandsCanBePasted(t *testing.T) {
+	c := defaultConfig()
+	c.Secure, c.DataDir = true, filepath.Join(t.TempDir(), "José's $data; *")
+	if err := os.Mkdir(c.DataDir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(c.DataDir, datadir.AdminToken), []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var restore strings.Builder
+	options, summary := restoreOptions{config: c}, sharding.RestoreSummary{IsSecured: true}
+	if err := options.reportAccess(&restore, summary); err != nil {
+		t.Fatal(err)
+	}
+	options.printNextSteps(&restore, summary)
+
+	example := exampleCommand(c, "https://127.0.0.1:1")
+	for _, tt := range []struct{ text, program, word string }{
+		{example, "curl", "Authorization: Bearer secret"},
+		{example, "curl", filepath.Join(c.DataDir, datadir.Authorities)},
+		{restore.String(), "lockd access recover", c.DataDir},
+		{restore.String(), "lockd serve", c.DataDir},
+	} {
+		if words := pastedWords(t, tt.text, tt.program); !slices.Contains(words, tt.word) {
+			t.Errorf("%s receives %q, want %q among them", tt.program, words, tt.word)
+		}
+	}
+}
