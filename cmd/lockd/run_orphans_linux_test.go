@@ -53,6 +53,11 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		free   = check + `lockd run -w 1m $a -- echo free`
 		// The watchdog gets no notice of this death, so it must have looked before.
 		seen = `sleep 2; `
+		// The shell exits before the watchdog can see it. Its worker reports that once it is an orphan.
+		unseen = `cat >job <<'END'` + "\necho $PPID >supervisor; trap '' TERM HUP; " +
+			`sh -c "while kill -0 $$; do sleep 0.01; done; echo >started; exec sleep 600" >/dev/null 2>&1 & ` +
+			"echo $! >worker\nEND\n"
+		withoutTerminal = unseen + `setsid -w env ` + run + `--grace 2s` + job
 	)
 	runScripts(t, map[string]scriptCase{
 		"the imitation works": {run + `--close $a -- sh -c 'echo $PPID >supervisor
@@ -67,5 +72,15 @@ func TestRunWithoutASubreaper(t *testing.T) {
 			"0", ""},
 		"a background job": {`setsid -w env ` + run + `$a -- sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >worker' & ` + free,
 			"0 free", `("sleep")`},
+		"a background job and a killed supervisor": {
+			withoutTerminal + `kill -KILL $(cat supervisor); ` + free, "125 free", "has died",
+		},
+		"a background job and a stopped supervisor": {
+			withoutTerminal + `kill -STOP $(cat supervisor); ` + free, "124 free", "the lock is lost",
+		},
+		"a background job at a terminal": {
+			unseen + `script -qec "exec env ` + run + `$a -- sh job" /dev/null >&2 & read x <started; ` + free,
+			"0 free", `("sleep")`,
+		},
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -27,14 +28,30 @@ type descendants struct {
 	mu       sync.Mutex
 	reported map[int]bool // processes that report has got a message about
 	lineage  *lineage     // nil in a subreaper, which loses sight of nobody
+	hints    groupHints
+}
+
+// groupHints name the process groups in which a process that is no subreaper finds the orphans that it has not seen.
+type groupHints struct {
+	job int // see lineage
+	// announced is where the supervisor leaves the command's group for the watchdog. It is nil in the supervisor.
+	announced *atomic.Int64
 }
 
 // startDescendants starts the first process. onStop is called when that process has been
 // stopped, and with false when it has been continued.
-func startDescendants(cmd *exec.Cmd, report func(string), onStop func(stopped bool)) (*descendants, error) {
+func startDescendants(
+	cmd *exec.Cmd, hints groupHints, report func(string), onStop func(stopped bool),
+) (*descendants, error) {
 	isSubreaper, err := becomeSubreaper()
 	if err != nil {
 		return nil, fmt.Errorf("become the parent of orphaned processes: %w", err)
+	}
+	var earlier []process
+	if !isSubreaper && hints.job != 0 {
+		if earlier, err = listProcesses(); err != nil {
+			return nil, fmt.Errorf("list the processes: %w", err)
+		}
 	}
 	err = cmd.Start()
 	if errors.Is(err, syscall.ENOEXEC) && isText(cmd.Path) {
@@ -45,9 +62,11 @@ func startDescendants(cmd *exec.Cmd, report func(string), onStop func(stopped bo
 	}
 	d := &descendants{
 		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
+		hints: hints,
 	}
 	if !isSubreaper {
-		d.lineage = newLineage(syscall.Getpid(), cmd.Process.Pid)
+		d.lineage = newLineage(syscall.Getpid(), hints.job, earlier)
+		d.lineage.addGroup(cmd.Process.Pid)
 		go d.track()
 	}
 	go d.reap(cmd.Process.Pid, onStop)
@@ -122,6 +141,11 @@ func (d *descendants) remember() {
 func (d *descendants) list() []process {
 	d.mu.Lock()
 	defer d.mu.Unlock() // held while the system is asked, or an older list could replace a newer one
+	if d.lineage != nil && d.hints.announced != nil {
+		if group := d.hints.announced.Swap(0); group != 0 { // only once, because an empty group's id is reused
+			d.lineage.addGroup(int(group))
+		}
+	}
 	all, err := listProcesses()
 	if err != nil {
 		d.reportOnceLocked(0, fmt.Sprintf("list the processes: %v", err))

@@ -32,15 +32,49 @@ func descendantsOf(all []process, isRoot func(process) bool) (found []process) {
 // So a process stays a descendant once it was seen as one. The members of a process group that a descendant has founded
 // count too, which finds a background job whose shell was too quick to be seen. A process that leaves both its parent
 // and such a group between two updates escapes.
+//
+// At a terminal, the command founds no group, but shares the watchdog's. If the watchdog leads that group, the only
+// other members are the rest of its pipeline, so an orphan that appears there counts too. If a script has started the
+// watchdog, an orphan could as well be the script's, and must be left alone.
 type lineage struct {
-	root   int
-	living []process    // as of the last update
-	groups map[int]bool // that descendants have founded, and that had members then
+	root      int
+	job       int            // the group that the watchdog leads and shares with the command, or 0
+	living    []process      // as of the last update
+	groups    map[int]bool   // that descendants have founded, and that had members then
+	strangers map[int]uint64 // the start times of the members of job that were no descendants then
 }
 
-// newLineage returns the lineage of a process that has just started its first child.
-func newLineage(root, child int) *lineage {
-	return &lineage{root: root, groups: map[int]bool{child: true}}
+// initProcess adopts the orphans.
+const initProcess = 1
+
+// newLineage returns the lineage of a process that is about to start its first child. all lists the processes now.
+func newLineage(root, job int, all []process) *lineage {
+	l := &lineage{root: root, job: job, groups: make(map[int]bool)}
+	l.noteStrangers(all, nil)
+	return l
+}
+
+// addGroup adds the group of a descendant that has just started, and may exit before the next update.
+func (l *lineage) addGroup(id int) { l.groups[id] = true }
+
+func (l *lineage) noteStrangers(all, descendants []process) {
+	l.strangers = make(map[int]uint64)
+	for _, p := range all {
+		if l.isInJob(p) {
+			l.strangers[p.id] = p.startedAt
+		}
+	}
+	for _, p := range descendants {
+		delete(l.strangers, p.id)
+	}
+}
+
+func (l *lineage) isInJob(p process) bool { return l.job != 0 && p.group == l.job }
+
+func (l *lineage) isNewOrphanOfJob(p process) bool {
+	startedAt, isKnown := l.strangers[p.id]
+	isStranger := isKnown && startedAt == p.startedAt
+	return l.isInJob(p) && p.parent == initProcess && !isStranger
 }
 
 // update replaces the living descendants with those in a complete list of processes.
@@ -51,8 +85,9 @@ func (l *lineage) update(all []process) {
 	}
 	found := descendantsOf(all, func(p process) bool {
 		startedAt, wasSeen := starts[p.id]
-		return p.parent == l.root || wasSeen && startedAt == p.startedAt || l.groups[p.group]
+		return p.parent == l.root || wasSeen && startedAt == p.startedAt || l.groups[p.group] || l.isNewOrphanOfJob(p)
 	})
+	l.noteStrangers(all, found)
 	// The id of a group is not reused while it has members, so an empty one must be forgotten.
 	groups := make(map[int]bool)
 	for _, p := range found {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestLineage(t *testing.T) {
-	const initial, root, terminalJob, shell, worker, helper = 1, 10, 9, 20, 30, 40
+	const initial, usersShell, root, terminalJob, shell, worker, helper = 1, 8, 10, 9, 20, 30, 40
 	// With a terminal, the command shares its group with processes that are not its own.
 	at := func(id, parent int) process { return process{id: id, parent: parent, group: terminalJob} }
 	in := func(id, parent, group int) process { return process{id: id, parent: parent, group: group} }
@@ -26,11 +26,18 @@ func TestLineage(t *testing.T) {
 		"a group outlasts its founder": {
 			[][]process{{at(shell, root), in(worker, shell, worker)}, {in(helper, initial, worker)}}, []int{helper},
 		},
-		"a reused group": {[][]process{{}, {in(shell, initial, shell)}}, nil},
+		"a reused group":                 {[][]process{{}, {in(shell, initial, shell)}}, nil},
+		"an unseen orphan at a terminal": {[][]process{{at(worker, initial), at(helper, worker)}}, []int{worker, helper}},
+		"the rest of the pipeline":       {[][]process{{at(helper, usersShell), at(worker, helper)}}, nil},
+		"the rest of the pipeline after the user's shell has exited": {
+			[][]process{{at(helper, usersShell)}, {at(helper, initial)}}, nil,
+		},
 	} {
-		l := newLineage(root, shell)
+		others := []process{{id: initial, group: initial}, at(terminalJob, initial), in(root, terminalJob, root)}
+		l := newLineage(root, terminalJob, others)
+		l.addGroup(shell)
 		for _, list := range tt.lists {
-			l.update(append([]process{{id: initial, group: initial}, at(terminalJob, initial), in(root, terminalJob, root)}, list...))
+			l.update(slices.Concat(others, list))
 		}
 		var got []int
 		for _, p := range l.living {

@@ -30,6 +30,7 @@ type sharedMemory struct {
 	sharers     atomic.Int64     // see Outer.Share
 	witness     atomic.Int64     // the watchdog's idle process, or 0
 	interrupt   atomic.Int32     // the first signal that stops a job which the watchdog has received, or 0
+	newGroup    atomic.Int64     // the command's own process group until the watchdog has read it, or 0
 }
 
 // newPermission returns an unlimited permission, and the file with which another process

@@ -54,7 +54,7 @@ func TestPermissionIsNeverExtended(t *testing.T) {
 func TestCommandIsKilledWhenThePermissionIsOver(t *testing.T) {
 	cmd := exec.Command("sleep", "60")
 	limits := Limits{Grace: time.Minute, OnExpiry: func(time.Duration) {}, Report: func(text string) { t.Error(text) }}
-	d, err := startDescendants(cmd, limits.Report, func(bool) {})
+	d, err := startDescendants(cmd, groupHints{}, limits.Report, func(bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func TestFailureToForwardASignalIsReported(t *testing.T) {
 		report := func(text string) { reports = append(reports, text) }
 		cmd := exec.Command("sleep", "60")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-		d, err := startDescendants(cmd, report, func(bool) {})
+		d, err := startDescendants(cmd, groupHints{}, report, func(bool) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestStepsOfStopping(t *testing.T) {
 		"a loss outranks the time limit":  {never, 3, 9, false, 3, 8, StatusExpired},
 		"the outer run sends the SIGTERM": {never, 0, 8, true, 8, 8, StatusExpired},
 	} {
-		d, err := startDescendants(exec.Command("sleep", "600"), func(string) {}, func(bool) {})
+		d, err := startDescendants(exec.Command("sleep", "600"), groupHints{}, func(string) {}, func(bool) {})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,6 +24,14 @@ func commandGroup() int {
 	return syscall.Getpgrp()
 }
 
+// groupIfLedBy returns a process group if the given process leads it, and else 0.
+func groupIfLedBy(leader, group int) int {
+	if group != leader {
+		return 0
+	}
+	return group
+}
+
 // jobProcess returns this process if a shell with job control has started it, and can continue
 // it, and else 0.
 func jobProcess() int {

@@ -134,11 +134,14 @@ func startSupervisor(locks string, report func(string)) (*watchdog, error) {
 			return nil, errors.Join(fmt.Errorf("let the supervisor inherit a file: %w", err), forward.Close())
 		}
 	}
-	cmd.Env = append(os.Environ(), supervisorVariable+"="+fmt.Sprintf(supervisorFormat, commandGroup(), jobProcess(), signals.Fd(), shared.Fd()))
+	group := commandGroup()
+	cmd.Env = append(os.Environ(),
+		supervisorVariable+"="+fmt.Sprintf(supervisorFormat, group, jobProcess(), signals.Fd(), shared.Fd()))
 	// A group of its own: ctrl-Z and ctrl-C are for the command, and must not keep the
 	// supervisor from its work.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	d, err := startDescendants(cmd, report, func(bool) {})
+	hints := groupHints{job: groupIfLedBy(os.Getpid(), group), announced: &permission.newGroup}
+	d, err := startDescendants(cmd, hints, report, func(bool) {})
 	if err != nil {
 		return nil, errors.Join(err, forward.Close())
 	}

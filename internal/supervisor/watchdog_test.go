@@ -14,7 +14,7 @@ import (
 func TestWatchdogKillsWhenThePermissionIsOver(t *testing.T) {
 	var reports []string
 	report := func(text string) { reports = append(reports, text) }
-	d, err := startDescendants(exec.Command("sleep", "600"), report, func(bool) {})
+	d, err := startDescendants(exec.Command("sleep", "600"), groupHints{}, report, func(bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}
