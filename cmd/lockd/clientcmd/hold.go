@@ -51,7 +51,7 @@ has a copy of the pipe.
 If the program exits without a release, the locks stay until the last promised time is over, because
 a child may be finishing the step. If a child has the pipe, they stay for as long as somebody asks
 once in each TTL, as a daemon must. The program is the parent process; on Linux, a wrapper that only
-passes the pipes on, such as sh -c, does not count.
+passes the pipes on, such as sh -c, does not count. On other systems, start lockd hold without a shell.
 
 Unlike lockd run, lockd hold stops no processes. It ignores signals while its input is a pipe or
 socket. At a terminal, Ctrl-C releases. It refuses any other input, such as /dev/null or a file.

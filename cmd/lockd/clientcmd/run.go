@@ -129,7 +129,7 @@ var defaultPath = []string{"/bin", "/usr/bin"}
 // findCommand finds a program as execvp(3) does.
 func findCommand(name string) (path string, err error) {
 	path, err = exec.LookPath(name)
-	if errors.Is(err, exec.ErrDot) { // the user has put a relative directory into PATH
+	if errors.Is(err, exec.ErrDot) { // the user has put a relative directory into PATH; cmd.exe always looks there
 		return path, nil
 	}
 	if _, hasPath := os.LookupEnv("PATH"); !hasPath && errors.Is(err, exec.ErrNotFound) {
