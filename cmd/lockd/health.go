@@ -7,8 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
+	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +20,7 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/cmd/lockd/datadir"
 	"lockd/internal/listener"
 )
 
@@ -28,8 +32,45 @@ func healthCommand(f *pflag.FlagSet) cli.RunFunc {
 	run := withConfig(checkHealth)(f)
 	return func(ctx context.Context, line *cli.Call) error {
 		warnOfOtherSettings(line, healthSettings)
-		return run(ctx, line)
+		usesPackage, err := usePackageConfig(line.Flags, os.Environ(), packageConfig)
+		if err != nil {
+			return err
+		}
+		if err = run(ctx, line); err != nil && !usesPackage && isHidden(packageConfig) {
+			return fmt.Errorf("%w; to check the package's node, run this as root, which may read %s", err, packageConfig)
+		}
+		return err
 	}
+}
+
+// packageConfig is the file with which the Debian package's service starts its node.
+const packageConfig = "/etc/lockd/lockd.yaml"
+
+// usePackageConfig sets --config to the package's file, unless the user has described a node, or runs one from the
+// working directory as in the README. It reports whether it has.
+func usePackageConfig(flags *pflag.FlagSet, environ []string, path string) (bool, error) {
+	isGiven := func(name string) bool {
+		return flags.Changed(name) || slices.ContainsFunc(environ, func(entry string) bool {
+			value, isThis := strings.CutPrefix(entry, cli.EnvVariable(name)+"=")
+			return isThis && value != ""
+		})
+	}
+	if slices.ContainsFunc(healthSettings, isGiven) {
+		return false, nil
+	}
+	if _, err := os.Stat(datadir.Default); err == nil {
+		return false, nil
+	}
+	if _, err := os.Stat(path); err != nil || isHidden(path) {
+		return false, nil // the defaults apply, as on a machine without the package
+	}
+	return true, flags.Set(configFlag, path)
+}
+
+// isHidden reports whether this user may not read a file.
+func isHidden(path string) bool {
+	_, err := readConfigFile(path)
+	return errors.Is(err, fs.ErrPermission)
 }
 
 // checkHealth asks the node with the same configuration whether it

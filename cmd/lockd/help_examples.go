@@ -157,7 +157,10 @@ lockd serve
 # The first node of a secured cluster. lockd access invite prints the command for the others.
 lockd serve --secure --name n1 --listen :8080 --peer-listen 10.0.0.1:7080
 lockd serve --config lockd.yaml`,
-	"lockd health": "lockd health\nlockd health --config lockd.yaml",
+	"lockd health": `
+# The node of the package, if /etc/lockd/lockd.yaml is readable, or else one with the defaults.
+lockd health
+lockd health --config lockd.yaml`,
 	"lockd restore": `
 # Stop the old cluster first.
 lockd restore --from lockd.zip --name new1 --data-dir data/new1

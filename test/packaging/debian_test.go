@@ -316,6 +316,10 @@ func TestDebianPackage(t *testing.T) {
 	c.run("sh", "-c", "echo 'secure: true' >>/etc/lockd/lockd.yaml")
 	c.run("systemctl", "start", "lockd")
 	c.awaitReady("https://127.0.0.1:8080")
+	c.run("lockd", "health")
+	if advice := c.run("sh", "-c", "! setpriv --reuid nobody lockd health"); !strings.Contains(advice, "as root") {
+		t.Error("for a user who may not read the configuration:", advice)
+	}
 	c.run("lockd", "access", "recover")
 	c.run("systemctl", "restart", "lockd")
 

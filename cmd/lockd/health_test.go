@@ -1,0 +1,44 @@
+package main
+
+import (
+	"os"
+	"testing"
+
+	"github.com/spf13/pflag"
+
+	"lockd/cmd/lockd/datadir"
+)
+
+func TestHealthFindsThePackagesConfiguration(t *testing.T) {
+	for name, tt := range map[string]struct {
+		args, environ, files []string
+		want                 string
+	}{
+		"bare":                     {files: []string{"package.yaml"}, want: "package.yaml"},
+		"a client's variables":     {nil, []string{"LOCKD_ADDR=n2", "LOCKD_LISTEN="}, []string{"package.yaml"}, "package.yaml"},
+		"without the package":      {},
+		"another file":             {[]string{"--config=own.yaml"}, nil, []string{"package.yaml"}, "own.yaml"},
+		"another node by flag":     {args: []string{"--listen=:1"}, files: []string{"package.yaml"}},
+		"another node by variable": {environ: []string{"LOCKD_SECURE=true"}, files: []string{"package.yaml"}},
+		"a node in this directory": {files: []string{"package.yaml", datadir.Default}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			for _, file := range tt.files {
+				if err := os.WriteFile(file, nil, 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+			healthCommand(flags)
+			if err := flags.Parse(tt.args); err != nil {
+				t.Fatal(err)
+			}
+			isUsed, err := usePackageConfig(flags, tt.environ, "package.yaml")
+			got := flags.Lookup(configFlag).Value.String()
+			if err != nil || got != tt.want || isUsed != (tt.want == "package.yaml") {
+				t.Errorf("--config is %q (%v, %v), want %q", got, isUsed, err, tt.want)
+			}
+		})
+	}
+}
