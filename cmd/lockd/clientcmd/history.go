@@ -130,11 +130,18 @@ func writeHistory(out io.Writer, l *api.LockState, history *api.LockHistory, now
 	if !history.LastSuccessAt.IsZero() && !listsSuccess {
 		fmt.Fprintf(out, "last success: %s\n", formatLocalTime(history.LastSuccessAt))
 	}
-	fmt.Fprintln(out, unrecordedNote)
+	// A job reports every run, so the note would only make its reader doubt the table.
+	if !slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.ExitStatus != nil }) {
+		fmt.Fprintln(out, unrecordedNote)
+	}
 }
 
 func writeLastHold(out io.Writer, h *api.Hold) {
-	fmt.Fprintf(out, "\nlast hold (%s):\n", unrecordedNote)
+	heading := "last hold"
+	if h.ExitStatus == nil {
+		heading += " (" + unrecordedNote + ")"
+	}
+	fmt.Fprintf(out, "\n%s:\n", heading)
 	writeTable(out, holdHeadings, [][]string{holdRow(h, h.DescribeEnd())})
 }
 

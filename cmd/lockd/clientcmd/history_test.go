@@ -34,6 +34,7 @@ func TestHistoryForPeople(t *testing.T) {
 	}{
 		"none": {lock: api.LockState{LockName: api.LockName{Namespace: "jobs", Lock: "x"}}, want: `
 jobs/x has no recorded holds
+a plain release within its first second is not recorded
 `},
 		"a listed success": {
 			history: api.LockHistory{Holds: []api.Hold{failed, succeeded}, LastSuccessAt: succeeded.EndedAt}, want: `
@@ -60,11 +61,12 @@ STARTED              HELD  OWNER  TOKEN  END
 2026-12-02 03:00:00  0s    -      2      expired
 2026-12-01 03:00:00  1s    a b    1      taken away by  [2J: x y\u202e
 
+a plain release within its first second is not recorded
 `},
 	} {
 		var out strings.Builder
 		writeHistory(&out, &tt.lock, &tt.history, current.EndedAt.Time)
-		if want := tt.want[1:] + "a plain release within its first second is not recorded\n"; out.String() != want {
+		if want := tt.want[1:]; out.String() != want {
 			t.Errorf("%s: the output is\n%s\nnot\n%s", name, &out, want)
 		}
 	}
