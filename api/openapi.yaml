@@ -833,7 +833,7 @@ paths:
       operationId: cluster
       x-lockd-needs: read
       x-lockd-or-needs: operate
-      summary: List the nodes, groups, fullest tables, largest namespaces and oldest holds, as this node knows them.
+      summary: Show the nodes, groups and their use, as this node knows them.
       responses:
         "200":
           description: The cluster.
