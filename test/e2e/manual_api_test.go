@@ -23,6 +23,7 @@ func runAgainstNewNode(t *testing.T, blocks []*manual.Block) {
 	shell := manual.NewShell(t, proc.BuildBinary(t), "LOCKD_ADDR="+url)
 	shell.Rewrite = strings.NewReplacer(
 		"http://127.0.0.1:8080", url,
+		"ann@web-1", "…", // the default owner names the user and the host
 		// The shell is not in the repository, and its ./lockd links to the binary of all tests.
 		"go build ./cmd/lockd", `rm lockd; go build -C "`+manual.Root(t)+`" -o "$PWD/lockd" ./cmd/lockd`,
 	).Replace

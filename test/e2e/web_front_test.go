@@ -3,18 +3,9 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
-	"flag"
 	"fmt"
-	"image"
-	"image/color"
-	"image/draw"
-	"image/png"
-	"maps"
 	"net/http"
-	"os"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,11 +13,6 @@ import (
 	"lockd/internal/testing/proc"
 	"lockd/test/internal/browser"
 )
-
-// This makes the picture of the README:
-//
-//	go test -tags browser ./test/e2e -run TestFrontPageLeadsWithTrouble -picture "$PWD/docs/web-page.png"
-var picturePath = flag.String("picture", "", "write a screenshot of the front page to this file")
 
 func TestFrontPageLeadsWithTrouble(t *testing.T) {
 	t.Parallel()
@@ -43,7 +29,7 @@ func TestFrontPageLeadsWithTrouble(t *testing.T) {
 		waiters.Go(func() { proc.SendRequest(ctx, http.MethodPost, url, acquirePath(namespace, lock), body, "") })
 	}
 	tab := browser.OpenTab(t)
-	leader := hold("services", "scheduler", m{"ttl": "10m", "owner": "app-1"})
+	hold("services", "scheduler", m{"ttl": "10m", "owner": "app-1"})
 	queue("services", "scheduler", m{"owner": "app-2"})
 	tab.Open(url + "/ui/")
 	tab.AwaitText("app-2")
@@ -65,15 +51,6 @@ func TestFrontPageLeadsWithTrouble(t *testing.T) {
 	if want := "db/,db/,deploy/,services/"; locks != want {
 		t.Errorf("the rows are %s, want %s", locks, want)
 	}
-	if *picturePath != "" {
-		tab.SetScreen(1080, 600, "light")
-		proc.Eventually(t, 2*proc.Patience, "the graphs are full", func() bool {
-			proc.PostJSON(url, releasePath("jobs", "a"), m{"lease": hold("jobs", "a", m{})}).RequireStatus(t, 200)
-			proc.PostJSON(url, "/v1/leases/keepalive", m{"leases": []string{leader}}).RequireStatus(t, 200)
-			return strings.Contains(tab.Eval("document.body.innerText"), "the last 70")
-		})
-		writePicture(t, tab.Screenshot())
-	}
 
 	long := strings.Repeat("W", 120)
 	hold("jobs", long, m{"ttl": "10m", "owner": "<img src=x>\u202e" + long})
@@ -89,30 +66,5 @@ func TestFrontPageLeadsWithTrouble(t *testing.T) {
 		if tab.Eval(overflow) != "false" {
 			t.Errorf("the page is wider than %d px", width)
 		}
-	}
-}
-
-// writePicture keeps the 256 most frequent colors of a screenshot, which more than halves its size.
-func writePicture(t *testing.T, screenshot []byte) {
-	t.Helper()
-	full, err := png.Decode(bytes.NewReader(screenshot))
-	if err != nil {
-		t.Fatal(err)
-	}
-	counts := make(map[color.Color]int)
-	for y := range full.Bounds().Dy() {
-		for x := range full.Bounds().Dx() {
-			counts[full.At(x, y)]++
-		}
-	}
-	colors := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return counts[b] - counts[a] })
-	small := image.NewPaletted(full.Bounds(), colors[:min(len(colors), 256)])
-	draw.Draw(small, small.Rect, full, image.Point{}, draw.Src)
-	var file bytes.Buffer
-	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&file, small); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(*picturePath, file.Bytes(), 0o644); err != nil {
-		t.Fatal(err)
 	}
 }
