@@ -198,7 +198,7 @@ func (c *Config) bindFlags(f *pflag.FlagSet) {
 		"`size` of a group's log (bytes, KiB, MiB, GiB) that triggers a snapshot, unless the last snapshot is larger")
 	f.Var(&c.Quotas.GroupBytes, "max-group-bytes",
 		"maximum memory `size` of a group's leases and locks, at which new ones are refused, and separately of its "+
-			"idempotency keys; 0: 1/16 of the machine's or container's memory")
+			"idempotency keys, at most 2GiB; 0: 1/16 of the machine's or container's memory")
 	f.Var(&c.Quotas.NodeBytes, "max-node-bytes",
 		"maximum memory `size` of the leases, locks, keys, events and cached logs of all replicas on this node, at "+
 			"least 1MiB; 0: 7/16 of the machine's or container's memory, or 7 times --max-group-bytes if that is more")
