@@ -1,0 +1,233 @@
+//go:build upgrade && soak
+
+package upgrade
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/manual"
+	"lockd/internal/testing/proc"
+	"lockd/internal/testing/soak"
+	"lockd/lease"
+)
+
+// holderTTL is the shortest TTL for which lockd promises no needless loss. The programs in testdata have it too.
+const holderTTL = 10 * time.Second
+
+// holderProgram prints "held" when it has its locks, and releases them when its input ends.
+type holderProgram struct {
+	command []string
+	// locks has one lock of each lease. A multi-lock's renewals are seen only by its home group.
+	locks []string
+}
+
+// holderPrograms returns programs for all clients of a version. Their namespaces begin with prefix.
+func holderPrograms(binary, source, prefix string) (programs []holderProgram) {
+	inEach := func(locks ...string) (names []string) {
+		for _, namespace := range namespaces {
+			for _, lock := range locks {
+				names = append(names, prefix+namespace+"/"+lock)
+			}
+		}
+		return names
+	}
+	var own []string
+	for _, namespace := range namespaces {
+		own = append(own, prefix+namespace)
+	}
+	work := []string{"sh", "-c", "echo held; exec cat"}
+	run := func(locks ...string) holderProgram {
+		flags := []string{binary, "run", "--ttl", holderTTL.String()}
+		return holderProgram{slices.Concat(flags, locks, []string{"--"}, work), locks[:1]}
+	}
+	for _, lock := range inEach("run") {
+		programs = append(programs, run(lock))
+	}
+	return append(programs, run(inEach("multilock")...),
+		holderProgram{
+			append([]string{"python3", "-B", "testdata/holder.py", source + "/client/python"}, own...),
+			append(inEach("python", "asyncio"), inEach("python-multilock")[0]),
+		},
+		holderProgram{
+			append([]string{"node", "testdata/holder.mjs", source + "/client/js/src/index.js"}, own...),
+			inEach("javascript"),
+		})
+}
+
+// The clients of the last release, today's clients and callers that send their grants back keep their locks while the
+// nodes are upgraded under load, and none of their releases fails. They have deadlines, so this test needs a quiet
+// machine, and does not run beside the others.
+func TestHoldersKeepTheirLocksThroughAnUpgrade(t *testing.T) {
+	old, current, source := previous.binary(t), proc.BuildBinary(t), proc.CommitSource(t, previous.commit)
+	c := newCluster(t, 3, "--groups", "4")
+	c.start(old, c.Nodes...)
+	c.awaitFormat(previous.format)
+	ofBothVersions := func(prefix string) []holderProgram {
+		lock := prefix + "script/with-lock"
+		withLock := []string{"sh", manual.Root(t) + "/deploy/with-lock", "--ttl", "12", lock, "sh", "-c", "echo held; cat"}
+		return slices.Concat(holderPrograms(old, source, prefix+"old-"),
+			holderPrograms(current, manual.Root(t), prefix+"new-"), []holderProgram{{withLock, []string{lock}}})
+	}
+
+	var held []string
+	for _, program := range ofBothVersions("") {
+		defer startHolder(t, c, program)()
+		held = append(held, program.locks...)
+	}
+	for _, namespace := range namespaces {
+		defer startGrantHolder(t, c, lockPath(namespace, "by-grant"), object{})()
+		held = append(held, namespace+"/by-grant")
+	}
+	defer startGrantHolder(t, c, "/v1/multilock", object{"locks": multiLock(namespaces, "multi-by-grant")})()
+
+	l := startLoad(c)
+	shortHolds, stopShortHolds := repeatShortHolds(t, c, ofBothVersions("short-"))
+	defer stopShortHolds()
+	awaitAllHolders := func() { // each mix of versions must renew the leases, and serve every program's release
+		goal := shortHolds.Load() + 2 // the current round may have begun before
+		c.awaitRenewals(held)
+		proc.Eventually(t, 2*patience, "a round of short holds", func() bool { return shortHolds.Load() >= goal })
+	}
+	for _, n := range c.Nodes {
+		c.restart(current, n)
+		c.awaitRegistration(n)
+		l.awaitProgress()
+		awaitAllHolders()
+	}
+	c.awaitFormat(lease.Format)
+	awaitAllHolders()
+	l.stop()
+}
+
+func pathOfName(name string) string {
+	namespace, lock, _ := strings.Cut(name, "/")
+	return lockPath(namespace, lock)
+}
+
+// awaitRenewals waits until the holders of locks have renewed their leases more than a TTL from now, which they can only
+// do if earlier renewals have succeeded too.
+func (c *cluster) awaitRenewals(locks []string) {
+	c.t.Helper()
+	began := time.Now()
+	for _, name := range locks {
+		proc.Eventually(c.t, patience, name+" has been renewed for a whole TTL", func() bool {
+			elapsed := time.Since(began) // heard_ms counts back from a later moment
+			return slices.ContainsFunc(objects(c.send(get(pathOfName(name))).Body["holders"]), func(holder object) bool {
+				heard, isKnown := holder["heard_ms"].(float64)
+				return isKnown && elapsed-time.Duration(heard)*time.Millisecond > holderTTL
+			})
+		})
+	}
+}
+
+// newCommand returns the command of a program for the cluster.
+func (p holderProgram) newCommand(c *cluster) *exec.Cmd {
+	cmd := exec.CommandContext(c.t.Context(), p.command[0], p.command[1:]...)
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "LOCKD_") })
+	cmd.Env = append(cmd.Env, "LOCKD_ADDR="+strings.Join(c.NodeURLs(), ","))
+	return cmd
+}
+
+// checkReleased looks at the locks of a program that has exited. Its status may not show that a release has failed.
+func (p holderProgram) checkReleased(c *cluster) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	random := rand.New(rand.NewPCG(1, 1))
+	for _, name := range p.locks {
+		state, _ := sendToAny(ctx, random, c.NodeURLs(), get(pathOfName(name)))
+		if state.Body["held"] != false {
+			c.t.Errorf("%q has not released %s: %+v", p.command, name, state)
+		}
+	}
+}
+
+// repeatShortHolds runs the programs in turn without input, and counts the completed rounds.
+func repeatShortHolds(t *testing.T, c *cluster, programs []holderProgram) (rounds *atomic.Int64, stop func()) {
+	rounds = new(atomic.Int64)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ; ctx.Err() == nil; rounds.Add(1) {
+			for _, p := range programs {
+				if output, err := p.newCommand(c).CombinedOutput(); err != nil {
+					t.Errorf("%q: %v\n%s", p.command, err, output)
+				}
+				p.checkReleased(c)
+			}
+		}
+	})
+	return rounds, func() { cancel(); running.Wait() }
+}
+
+// startGrantHolder acquires at a route's path, and renews by sending the grant back to random nodes. finish releases.
+func startGrantHolder(t *testing.T, c *cluster, path string, request object) (finish func()) {
+	t.Helper()
+	request["ttl"] = holderTTL.String()
+	deadline := time.Now().Add(holderTTL)
+	grant := c.must(post(path+"/acquire", request)).Body
+	random := rand.New(rand.NewPCG(soak.Seed(1), 0))
+	sendBack := func(action string) {
+		ctx, cancel := context.WithDeadline(context.Background(), deadline)
+		defer cancel()
+		deadline = time.Now().Add(holderTTL)
+		if response, _ := sendToAny(ctx, random, c.NodeURLs(), post(path+action, grant)); response.StatusCode != 200 {
+			t.Errorf("%s%s: %+v", path, action, response)
+		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(holderTTL / 3):
+				sendBack("/keepalive")
+			}
+		}
+	})
+	return func() {
+		cancel()
+		renewing.Wait()
+		sendBack("/release")
+	}
+}
+
+// startHolder returns when a program holds its locks. finish ends it, and fails the test if it has lost one.
+func startHolder(t *testing.T, c *cluster, p holderProgram) (finish func()) {
+	t.Helper()
+	cmd := p.newCommand(c)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	if line, err := bufio.NewReader(stdout).ReadString('\n'); line != "held\n" {
+		t.Fatalf("%q printed %q (%v), and ended with %v\n%s", p.command, line, err, cmd.Wait(), &stderr)
+	}
+	return func() {
+		if err := errors.Join(stdin.Close(), cmd.Wait()); err != nil {
+			t.Errorf("%q: %v\n%s", p.command, err, &stderr)
+		}
+		p.checkReleased(c)
+	}
+}
