@@ -15,6 +15,7 @@ import (
 	"lockd/client"
 	"lockd/client/lockdtest"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/testing/proc"
 )
 
 func TestHistoryExplainsEachHold(t *testing.T) {
@@ -45,7 +46,7 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 	unnamed := acquire("")
 	wantText(t, "take", run("take jobs/nightly --now --reason hangs"),
 		fmt.Sprintf("taken from the holder with token %d;", unnamed.Token))
-	acquire("bob")
+	bob := acquire("bob")
 
 	for command, want := range map[string]string{
 		"history jobs/nightly": `^STARTED .*\n.* bob .* still held\n.* - .* taken away: hangs\n` +
@@ -56,6 +57,12 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 			t.Errorf("lockd %s prints\n%s", command, got)
 		}
 	}
+	// As in a minimum hold, the first TTL keeps the lease of a holder that has stopped renewing.
+	post("keepalive", map[string]string{"lease": bob.Lease, "ttl": "1s"}, nil)
+	proc.Eventually(t, proc.Patience, "the history presumes the holder dead", func() bool {
+		return strings.Contains(run("history jobs/nightly"), "still held, but probably dead: silent for ")
+	})
+
 	var history api.LockHistory
 	if err := json.Unmarshal([]byte(run("history jobs/nightly --output json")), &history); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +16,14 @@ import (
 	"lockd/api"
 	"lockd/client"
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
 )
 
 const historyHelp = `Show who held a lock, and how each hold ended, the newest first and in local time. NAME is
 NAMESPACE/LOCK, or LOCK in the namespace "default". The table begins with the current holders;
 --output json has only the holds that have ended.
 
+    probably dead      it has not renewed for a TTL, and only its minimum hold keeps the lock
     succeeded, failed  the holder reported an exit status with its release, as lockd run does
     released           it reported none
     expired            no renewal arrived in time
@@ -59,12 +62,43 @@ func historyCommand(f *pflag.FlagSet) cli.RunFunc {
 		if err != nil {
 			return err
 		}
-		if err := c.print(text, func(out io.Writer) { writeHistory(out, &l, &history, time.Now()) }); err != nil {
+		silences := c.readFatalSilences(ctx, shownHolders(&l))
+		if err := c.print(text, func(out io.Writer) { writeHistory(out, &l, silences, &history, time.Now()) }); err != nil {
 			return err
 		}
 		c.warnIfNamespace(ctx, c.Args[0])
 		return nil
 	})
+}
+
+func shownHolders(l *api.LockState) []api.Holder {
+	return l.Holders[:min(len(l.Holders), maxCurrentHolders)]
+}
+
+// readFatalSilences returns, by lease id, the milliseconds since the last renewal of each holder that has been silent
+// for more than its TTL. A minimum hold keeps the lock of such a holder, so a host that has died would look like a job
+// that still runs.
+func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[string]int64 {
+	silences := make(map[string]int64)
+	for _, h := range holders {
+		var lease api.LeaseState
+		var ttl time.Duration
+		err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease)
+		if problem, ok := errors.AsType[*client.Error](err); ok && problem.Status/100 == 4 {
+			continue // the lease has just ended, or the caller may read only the lock
+		}
+		if err == nil {
+			ttl, err = time.ParseDuration(lease.TTL)
+		}
+		if err != nil {
+			cmdline.Warnf(c.Stderr, "it is unknown whether the holders are alive: %s", cli.SanitizeText(err.Error()))
+			break
+		}
+		if lease.HeardMillis != nil && *lease.HeardMillis > ttl.Milliseconds() {
+			silences[h.LeaseID] = *lease.HeardMillis
+		}
+	}
+	return silences
 }
 
 // readHistory is ask for the history of a lock. It returns errNoHistory if the node lacks the route.
@@ -100,10 +134,9 @@ func (c *call) readLastHold(ctx context.Context, name api.LockName) (*api.Hold, 
 }
 
 // writeHistory writes the current holders of a lock and its past holds as one table, and then what the table lacks.
-func writeHistory(out io.Writer, l *api.LockState, history *api.LockHistory, now time.Time) {
+func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, history *api.LockHistory, now time.Time) {
 	var rows [][]string
-	shownHolders := l.Holders[:min(len(l.Holders), maxCurrentHolders)]
-	for _, holder := range slices.Backward(shownHolders) {
+	for _, holder := range slices.Backward(shownHolders(l)) {
 		hasEnded := slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.Token == holder.Token })
 		if hasEnded {
 			continue
@@ -111,7 +144,11 @@ func writeHistory(out io.Writer, l *api.LockState, history *api.LockHistory, now
 		soFar := api.Hold{
 			Token: holder.Token, Owner: holder.Owner, AcquiredAt: holder.AcquiredAt, EndedAt: api.Time{Time: now},
 		}
-		rows = append(rows, holdRow(&soFar, "still held"))
+		end := "still held"
+		if silence, isFatal := silences[holder.LeaseID]; isFatal {
+			end += ", but probably dead: silent for " + formatMillis(silence)
+		}
+		rows = append(rows, holdRow(&soFar, end))
 	}
 	for _, h := range history.Holds {
 		rows = append(rows, holdRow(&h, h.DescribeEnd()))
@@ -122,7 +159,7 @@ func writeHistory(out io.Writer, l *api.LockState, history *api.LockHistory, now
 		writeTable(out, holdHeadings, rows)
 		fmt.Fprintln(out)
 	}
-	if more := l.HoldersCount - len(shownHolders); more > 0 {
+	if more := l.HoldersCount - len(shownHolders(l)); more > 0 {
 		fmt.Fprintf(out, "\"lockd status NAME\" shows %s\n",
 			countedNoun(uint64(more), "more current holder", "more current holders"))
 	}

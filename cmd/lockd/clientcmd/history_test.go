@@ -65,7 +65,7 @@ a plain release within its first second is not recorded
 `},
 	} {
 		var out strings.Builder
-		writeHistory(&out, &tt.lock, &tt.history, current.EndedAt.Time)
+		writeHistory(&out, &tt.lock, nil, &tt.history, current.EndedAt.Time)
 		if want := tt.want[1:]; out.String() != want {
 			t.Errorf("%s: the output is\n%s\nnot\n%s", name, &out, want)
 		}
