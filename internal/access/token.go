@@ -93,7 +93,8 @@ func ParseInvitation(text string) (authority [sha256.Size]byte, err error) {
 	hash, secret, _ := strings.Cut(rest, "_")
 	raw, err := tokenEncoding.DecodeString(hash)
 	if err != nil || !hasPrefix || len(raw) != len(authority) || len(secret) != secretLength {
-		return authority, errors.New("not a whole invitation: lockd access invite prints one")
+		return authority, errors.New("not a whole invitation: give the word that begins with " + invitationPrefix +
+			" from the output of lockd access invite")
 	}
 	return [sha256.Size]byte(raw), nil
 }
