@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,16 +25,19 @@ import (
 func TestOldFormats(t *testing.T) {
 	if *update {
 		writeFormat(t)
+		writeHistoryFormat(t)
 	}
-	for format := 1; format <= Format; format++ {
-		text, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.log", format))
-		if format == Format && os.IsNotExist(err) {
-			break // the newest format is recorded at its release; test/upgrade notices a deleted file
-		}
+	// The newest format is recorded at its release; test/upgrade notices a deleted file.
+	logs, err := filepath.Glob("testdata/formats/*.log")
+	if err != nil || len(logs) < Format-1 {
+		t.Fatalf("found only the logs %v: %v", logs, err)
+	}
+	for _, path := range logs {
+		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		want, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.snapshot", format))
+		want, err := os.ReadFile(strings.TrimSuffix(path, ".log") + ".snapshot")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,19 +49,19 @@ func TestOldFormats(t *testing.T) {
 			}
 			cmd, err := DecodeCommand(data)
 			if err != nil {
-				t.Fatalf("format %d, entry %d: %v", format, i+1, err)
+				t.Fatalf("%s, entry %d: %v", path, i+1, err)
 			}
 			replayed.Apply(uint64(i+1), 1, cmd)
 		}
 		if !bytes.Equal(encode(t, replayed.Snapshot()), want) {
-			t.Errorf("format %d: the log gives another state than it did", format)
+			t.Errorf("%s: the log gives another state than it did", path)
 		}
 		restored, err := DecodeSnapshot(bytes.NewReader(want))
 		if err != nil {
-			t.Fatalf("format %d: %v", format, err)
+			t.Fatalf("%s: %v", path, err)
 		}
 		if !bytes.Equal(encode(t, restored.Snapshot()), want) {
-			t.Errorf("format %d: the snapshot gives another state than it did", format)
+			t.Errorf("%s: the snapshot gives another state than it did", path)
 		}
 	}
 }
@@ -233,17 +237,59 @@ func writeFormat(t *testing.T) {
 		t.Fatal("want a record of lane p2, and none of p3")
 	}
 	kinds := make(map[string]bool)
-	var log strings.Builder
 	for _, cmd := range s.log["a"] {
 		kinds[fmt.Sprintf("%T", cmd.Op)] = true
+	}
+	if all := new(leasepb.Command).ProtoReflect().Descriptor().Oneofs().ByName("op").Fields().Len(); len(kinds) != all {
+		t.Fatalf("commands of %d kinds, not %d: %v", len(kinds), all, kinds)
+	}
+	writeLogAndState(t, name, s)
+}
+
+// writeHistoryFormat writes a history with every kind of end. It needs a group of its own, because a group's budget for
+// the history follows its share of the ring, and that of writeFormat owns single hashes.
+func writeHistoryFormat(t *testing.T) {
+	name := fmt.Sprintf("testdata/formats/%d.history", Format)
+	if _, err := os.Stat(name + ".log"); err == nil {
+		return
+	}
+	s := newScript(t)
+	for _, line := range []string{
+		"own all",
+		"create a owner=ann",
+		"acquire jobs/x,other/y a",
+		"release jobs/x a status=0",
+		"release other/y a delay=1m",
+		"acquire jobs/x a",
+		"release jobs/x a status=3 report=broken",
+		"acquire jobs/x b oneshot",
+		"expire b",
+		"acquire jobs/x c oneshot",
+		"force jobs/x reason=hangs by=ops",
+		"acquire jobs/x d oneshot",
+		"end d forced reason=gone by=admin delay=0s",
+		// A plain release and a grant that is taken back leave no hold.
+		"acquire jobs/x a",
+		"release jobs/x a",
+		"acquire jobs/x e oneshot",
+		"end e takenback",
+	} {
+		s.command(line)
+	}
+	if history := s.state.History("jobs", "x"); len(history.Holds) != 5 || history.LastSuccessUnixMs == 0 {
+		t.Fatalf("want five holds and a success: %v", history)
+	}
+	writeLogAndState(t, name, s)
+}
+
+func writeLogAndState(t *testing.T, name string, s *script) {
+	var log strings.Builder
+	for _, cmd := range s.log["a"] {
 		data, err := proto.Marshal(cmd)
 		if err != nil {
 			t.Fatal(err)
 		}
 		fmt.Fprintln(&log, base64.StdEncoding.EncodeToString(data))
-	}
-	if all := new(leasepb.Command).ProtoReflect().Descriptor().Oneofs().ByName("op").Fields().Len(); len(kinds) != all {
-		t.Fatalf("commands of %d kinds, not %d: %v", len(kinds), all, kinds)
 	}
 	for suffix, data := range map[string][]byte{".log": []byte(log.String()), ".snapshot": encode(t, s.state.Snapshot())} {
 		if err := os.WriteFile(name+suffix, data, 0o644); err != nil {

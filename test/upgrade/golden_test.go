@@ -68,6 +68,14 @@ var goldenChecksums = map[string]string{
 	"sharding/systemgroup/testdata/formats/8.log":           "5477d7192ccd5b866d7492497e0f43de",
 	"sharding/systemgroup/testdata/formats/8.snapshot":      "1d6d8bd0352fe7f2bad443cee0293e8d",
 	"sharding/systemgroup/testdata/formats/8.tests.json.gz": "88bbee4017b0c95da5f72cc858014f55",
+	"lease/testdata/formats/9.history.log":                  "1df2d580bc668420bd74b5c3bbdc8c0d",
+	"lease/testdata/formats/9.history.snapshot":             "1275f758fda0f3681c7f57c6b9b0a533",
+	"lease/testdata/formats/9.log":                          "c8a04a4dfe6192b57309c236dd943430",
+	"lease/testdata/formats/9.snapshot":                     "ec536866a1cd8d739c2021daa8db3ae3",
+	"lease/testdata/formats/9.tests.json.gz":                "85747e0d06842abf455010b2d72291f9",
+	"sharding/systemgroup/testdata/formats/9.log":           "6a6e8e15498864d24502d70aa93eed45",
+	"sharding/systemgroup/testdata/formats/9.snapshot":      "26c60c8ae69b5cfae11b9d829ac0827d",
+	"sharding/systemgroup/testdata/formats/9.tests.json.gz": "b42d1c4026cec5b8e5dbd591aa64b43d",
 }
 
 func TestGoldenFilesAreUnchanged(t *testing.T) {
