@@ -5,11 +5,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -26,7 +28,7 @@ const (
 )
 
 func startEtcd(h *harness, o options) measuredServer {
-	s := measuredServer{name: etcdName, ca: o.ca}
+	s := measuredServer{name: etcdName, ca: o.ca, etcdNodes: make(map[string]*etcdNode)}
 	newURL := func() string { return s.ca.url(proc.FreeAddress(h)) }
 	var peers, members []string
 	for i := range o.nodes {
@@ -35,28 +37,58 @@ func startEtcd(h *harness, o options) measuredServer {
 	}
 	for i := range o.nodes {
 		name, dir := fmt.Sprint("e", i), h.TempDir()
-		cmd := exec.Command(o.etcd, "--name", name, "--data-dir", h.TempDir(), "--log-level", "fatal",
+		n := &etcdNode{harness: h, httpURL: newURL()}
+		n.command = []string{o.etcd, "--name", name, "--data-dir", h.TempDir(), "--log-level", "fatal",
 			"--listen-client-urls", s.addrs[i], "--advertise-client-urls", s.addrs[i],
-			"--listen-client-http-urls", newURL(), // on a shared port, net/http would slow down gRPC over TLS
+			"--listen-client-http-urls", n.httpURL, // on a shared port, net/http would slow down gRPC over TLS
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
 			"--initial-cluster", strings.Join(members, ","),
-			"--quota-backend-bytes", strconv.Itoa(8<<30)) // nothing is compacted during a round
+			"--quota-backend-bytes", strconv.Itoa(8 << 30)} // nothing is compacted during a round
 		if s.ca != nil {
 			files := s.ca.issue(h, dir, name)
 			s.caFile = files.ca
-			cmd.Args = append(cmd.Args, "--cert-file", files.certificate, "--key-file", files.key,
+			n.command = append(n.command, "--cert-file", files.certificate, "--key-file", files.key,
 				"--peer-cert-file", files.certificate, "--peer-key-file", files.key,
 				"--peer-trusted-ca-file", files.ca, "--peer-client-cert-auth",
 				"--bcrypt-cost", "4") // the minimum, because hundreds of clients log in before each round
 		}
-		cmd.Env, cmd.Stderr = []string{}, os.Stderr // etcd would take settings from the environment
-		s.processIDs = append(s.processIDs, h.start(cmd))
+		n.start()
+		s.etcdNodes[s.addrs[i]], s.processIDs = n, append(s.processIDs, n.processID())
 	}
 	s.addrs = etcdLeaderFirst(h, s)
 	if s.ca != nil {
 		s.secret, s.adminSecret = enableEtcdAuth(h, s)
 	}
 	return s
+}
+
+// etcdNode is a process of etcd that can be restarted.
+type etcdNode struct {
+	harness *harness
+	command []string
+	httpURL string
+	process *exec.Cmd
+}
+
+func (n *etcdNode) start() {
+	n.process = exec.Command(n.command[0], n.command[1:]...)
+	n.process.Env, n.process.Stderr = []string{}, os.Stderr // etcd would take settings from the environment
+	n.harness.start(n.process)
+}
+
+func (n *etcdNode) processID() int { return n.process.Process.Pid }
+
+func (n *etcdNode) stop() {
+	n.harness.check(n.process.Process.Signal(syscall.SIGTERM))
+	if err := n.process.Wait(); !errors.As(err, new(*exec.ExitError)) { // etcd raises the signal again
+		n.harness.check(err)
+	}
+}
+
+func (n *etcdNode) awaitReady() {
+	proc.Eventually(n.harness, proc.Patience, "etcd is ready", func() bool {
+		return proc.GetJSON(n.httpURL, "/readyz").StatusCode == http.StatusOK
+	})
 }
 
 // dialEtcd connects to one node. The user is ignored if the password is empty.
@@ -125,6 +157,7 @@ func compactEtcd(ctx context.Context, h *harness, s measuredServer) {
 type etcdClient struct {
 	*clientv3.Client
 	usesMutex bool
+	renews    bool
 	sessions  []*concurrency.Session
 }
 
@@ -132,7 +165,7 @@ type etcdClient struct {
 // transactions, which are cheaper and can take several locks.
 func newEtcdClient(s measuredServer, w lockWorkload) (*etcdClient, error) {
 	c, err := dialEtcd(s, s.addrs[0], etcdUser, s.secret)
-	return &etcdClient{Client: c, usesMutex: w.collides() && w.locksPerPair == 1}, err
+	return &etcdClient{Client: c, usesMutex: w.collides() && w.locksPerPair == 1, renews: w.isRenewal}, err
 }
 
 // newLocker grants a lease for all locks of a worker. It is revoked by Close.
@@ -145,6 +178,9 @@ func (c *etcdClient) newLocker(ctx context.Context) (locker, error) {
 	if c.usesMutex {
 		return etcdWorker{session}.lockMutex, nil
 	}
+	if c.renews {
+		return etcdWorker{session}.createRenewableKeys, nil
+	}
 	return etcdWorker{session}.createKeys, nil
 }
 
@@ -155,7 +191,7 @@ func (c *etcdClient) Close() (err error) {
 	return errors.Join(err, c.Client.Close())
 }
 
-// etcdWorker has the two lockers of etcd. Their tokens are revisions.
+// etcdWorker has the lockers of etcd. Their tokens are revisions.
 type etcdWorker struct{ session *concurrency.Session }
 
 func (w etcdWorker) lockMutex(ctx context.Context, names []string) (grant, error) {

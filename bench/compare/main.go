@@ -1,5 +1,5 @@
 // Command compare measures a cluster of lockd through its clients, beside etcd and Redis on the same machine. It prints
-// the table of docs/performance.md, between the same markers as on that page. bench/README.md describes the method.
+// the tables of docs/performance.md and bench/README.md, between the same markers as there. The latter has the method.
 //
 //	go run -C bench/compare . --etcd PATH
 //

@@ -25,7 +25,7 @@ const (
 	redisName    = "Redis"
 )
 
-// The workloads besides lockWorkloads and load.Workloads. All but idle run pairs.
+// The workloads besides lockWorkloads and load.Workloads. All but idle and quiet run pairs.
 const (
 	failoverWorkload = "failover" // while a leader is killed
 	freezeWorkload   = "freeze"   // while a leader is stopped with SIGSTOP
@@ -33,6 +33,8 @@ const (
 	scaleWorkload    = "scale"    // on 3 and on 9 capped nodes
 	sizesWorkload    = "sizes"    // in each of clusterSizes
 	idleWorkload     = "idle"     // no requests, for the CPU time of many groups
+	quietWorkload    = "quiet"    // no requests, for the costs of a usual cluster
+	restartWorkload  = "restart"  // and then restart a node
 )
 
 // A stage is a set of measurements that share their servers.
@@ -41,6 +43,8 @@ type stage int
 const (
 	commonStage stage = iota
 	failoverStage
+	quietStage
+	restartStage
 	sizesStage
 	scaleStage
 	memoryStage
@@ -51,6 +55,7 @@ var stageOfWorkload = map[string]stage{
 	failoverWorkload: failoverStage, freezeWorkload: failoverStage,
 	sizesWorkload: sizesStage, idleWorkload: sizesStage,
 	scaleWorkload: scaleStage, memoryWorkload: memoryStage,
+	quietWorkload: quietStage, restartWorkload: restartStage,
 }
 
 type measurement struct {
@@ -60,6 +65,11 @@ type measurement struct {
 }
 
 func (m measurement) stage() stage { return stageOfWorkload[m.workload] }
+
+// hasCosts reports whether the results are costs instead of rates.
+func (m measurement) hasCosts() bool {
+	return m.workload == quietWorkload || m.workload == restartWorkload
+}
 
 func (m measurement) isPython() bool {
 	w, _ := findLockWorkload(m.workload)
@@ -85,8 +95,10 @@ func defaultMeasurements(minimalClient bool) []measurement {
 	return []measurement{
 		of("pair", 1), of("pair", 256), of("pair-separate", 256), of("python", 8),
 		of("hot", 256), of("hot-separate", 256), of("contend-separate", 16),
+		of("multi-same", 1), of("multi-same-separate", 64),
 		of("multi", 1), of("multi-separate", 64), of("transfer-separate", 64), of("hold-separate", 64),
-		of("keepalive", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
+		of("grant-keepalive", 256), of("keepalive", 256), of(failoverWorkload, 16), of(freezeWorkload, 16),
+		of(quietWorkload, 0), of(restartWorkload, 256),
 	}
 }
 
@@ -95,13 +107,15 @@ func newMeasurement(workload string, clients int, minimalClient bool) measuremen
 	// The minimal client runs the workloads of lockd bench, of which only pair is the same as here.
 	if w, found := findLockWorkload(workload); found && !w.isLockdOnly && (!minimalClient || workload == "pair") {
 		m.servers = append(m.servers, etcdName)
-		if !w.isHandOff && !w.isPython {
+		if !w.isHandOff && !w.isPython && !w.isRenewal {
 			m.servers = append(m.servers, redisName)
 		}
 	}
 	switch workload {
 	case memoryWorkload:
 		m.servers = []string{lockdName}
+	case quietWorkload, restartWorkload:
+		m.servers = []string{lockdName, etcdName}
 	case scaleWorkload:
 		m.servers = []string{threeNodes, nineNodes}
 	case idleWorkload:
@@ -140,7 +154,7 @@ func selectMeasurements(o options) (chosen []measurement, err error) {
 			continue
 		}
 		clients, err := strconv.Atoi(count)
-		if err != nil || (clients < 1 && workload != idleWorkload) {
+		if err != nil || (clients < 1 && workload != idleWorkload && workload != quietWorkload) {
 			return nil, fmt.Errorf("--only: %q is not of the form %s/64", item, workload)
 		}
 		chosen = append(chosen, newMeasurement(workload, clients, o.minimalClient))
@@ -174,6 +188,7 @@ func (o options) checkWorkload(workload string) error {
 type measurementResult struct {
 	reports map[string][][]*load.Report // by server, then by target nodes, then by round
 	entries map[string][]float64        // log entries per pair, by server and then by round
+	costs   map[string][][]cost         // by server and then by round, if the measurement hasCosts
 	memory  *memoryTrace                // only for memoryWorkload
 }
 
@@ -182,9 +197,14 @@ func (r *measurementResult) measureRound(
 ) {
 	if r.reports == nil {
 		r.reports, r.entries = map[string][][]*load.Report{}, map[string][]float64{}
+		r.costs = map[string][][]cost{}
 	}
 	for _, s := range servers {
 		if !slices.Contains(m.servers, s.name) {
+			continue
+		}
+		if m.hasCosts() {
+			r.costs[s.name] = append(r.costs[s.name], measureCosts(ctx, h, o, m, s))
 			continue
 		}
 		reports := r.measureServer(ctx, h, o, m, s)

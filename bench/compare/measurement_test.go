@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -32,9 +31,8 @@ func TestMedians(t *testing.T) {
 }
 
 func TestResultsAreMarkdown(t *testing.T) {
-	var out bytes.Buffer
 	todo := []measurement{newMeasurement("pair", 1, true)}
-	err := writeResults(&out, todo, []measurementResult{{
+	rates, details := resultRows(todo, []measurementResult{{
 		reports: map[string][][]*load.Report{
 			lockdName: {{report(450, 7)}, {report(400, 8)}},
 			etcdName:  {{report(100, 2), report(900, 2), report(200, 2)}},
@@ -42,15 +40,15 @@ func TestResultsAreMarkdown(t *testing.T) {
 		},
 		entries: map[string][]float64{lockdName: {2.5, 9, 2}},
 	}})
-	if err != nil {
-		t.Fatal(err)
+	if want := "| lockd (all) | `pair/1` | 400 | 2.00 | 0.25 |\n"; !strings.HasSuffix(rates, want) {
+		t.Errorf("the rates do not end with %q:\n%s", want, rates)
 	}
 	for _, line := range []string{
-		"| `pair/1` | lockd (all) | 400 | 2.00 | 0.25 | 1.00 | 8.00 | 0 | 80 | 50 | 40 | 2.50 |",
-		"| `pair/1` | etcd | 200 | | | 1.00 | 2.00 | 0 | 80 | 50 | 40 | |",
+		"| `pair/1` | lockd (all) | 1.00 | 8.00 | 0 | 80 | 50 | 40 | 2.50 |",
+		"| `pair/1` | etcd | 1.00 | 2.00 | 0 | 80 | 50 | 40 | |",
 	} {
-		if !strings.Contains(out.String(), line+"\n") {
-			t.Errorf("no %q in\n%s", line, out.String())
+		if !strings.Contains(details, line+"\n") {
+			t.Errorf("no %q in\n%s", line, details)
 		}
 	}
 }

@@ -46,6 +46,8 @@ var performanceGoals = []performanceGoal{
 	rateGoal("hot locks, one shared client", "hot/256", etcdName, atLeast(2.5).withStretch(4)),
 	rateGoal("hot locks, 256 separate clients", "hot-separate/256", etcdName, atLeast(1.2)),
 	rateGoal("hand-offs among 16 clients", "contend-separate/16", etcdName, atLeast(3.5).withStretch(6)),
+	rateGoal("multi-locks in one namespace, one client", "multi-same/1", etcdName, atLeast(1.15)),
+	rateGoal("multi-locks in one namespace, 64 clients", "multi-same-separate/64", etcdName, atLeast(1.15)),
 	rateGoal("multi-locks over three groups, one client", "multi/1", etcdName, atLeast(.6).withStretch(.8)),
 	rateGoal("multi-locks over three groups, 64 clients", "multi-separate/64", etcdName, atLeast(.75).withStretch(1.2)),
 	rateGoal("own locks, one goroutine", "pair/1", baselineName, atLeast(1)),

@@ -45,23 +45,55 @@ func busiestCPUSeconds(r *load.Report) (highest float64) {
 	return highest
 }
 
-const resultsHeader = "| measurement | server | per second | × etcd | × Redis | p50 ms | p99 ms | longest ms " +
-	"| CPU µs | busiest CPU µs | client CPU µs | log entries |\n" +
-	"| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
-
-// The markers around the part of the output that belongs in docs/performance.md.
 const (
-	pageBegin = "<!-- compare -->\n"
-	pageEnd   = "<!-- /compare -->\n"
+	ratesHeader   = "| workload | name | lockd, a second | × etcd | × Redis |\n| --- | --- | ---: | ---: | ---: |\n"
+	detailsHeader = "| name | server | p50 ms | p99 ms | longest ms | CPU µs | busiest CPU µs | client CPU µs " +
+		"| log entries |\n| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n"
 )
 
-// writeReport writes the part for the page, then the details of memory and scale, and then any goals.
+// descriptions has the words for the usual measurements.
+var descriptions = map[string]string{
+	"pair/1":                 "one client, own locks",
+	"pair/256":               "256 goroutines of one client, own locks",
+	"pair-separate/256":      "256 clients, own locks",
+	"python/8":               "8 Python processes, own locks",
+	"hot/256":                "256 goroutines of one client, 1,000 common locks",
+	"hot-separate/256":       "256 clients, 1,000 common locks",
+	"contend-separate/16":    "16 clients queue for one lock",
+	"multi-same/1":           "one client, 3 locks in one namespace",
+	"multi-same-separate/64": "64 clients, 3 locks in one namespace",
+	"multi/1":                "one client, 3 locks in 3 groups",
+	"multi-separate/64":      "64 clients, 3 locks in 3 groups",
+	"transfer-separate/64":   "64 clients, 2 of 1,000 common locks",
+	"grant-keepalive/256":    "256 clients renew by grant",
+	"keepalive/256":          "256 clients renew by lease",
+}
+
+// The names of the markers around the parts of the output that belong in docs/performance.md and bench/README.md.
+const (
+	summaryPart = "summary"
+	detailsPart = "details"
+)
+
+func markersOf(part string) (begin, end string) {
+	return "<!-- " + part + " -->\n", "<!-- /" + part + " -->\n"
+}
+
+func withMarkers(part, text string) string {
+	begin, end := markersOf(part)
+	return begin + text + end + "\n"
+}
+
+// writeReport writes the parts for the pages, then the details of memory and scale, and then any goals.
 func writeReport(out io.Writer, o options, todo []measurement, results []measurementResult) error {
-	var table strings.Builder
-	if err := writeResults(&table, todo, results); err != nil {
+	rates, details := resultRows(todo, results)
+	var costs strings.Builder
+	if err := writeCosts(&costs, results); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(out, pageBegin+table.String()+pageEnd+"\n"); err != nil {
+	parts := withMarkers(summaryPart, ratesHeader+rates+"\n"+costs.String()) +
+		withMarkers(detailsPart, detailsHeader+details+"\n")
+	if _, err := io.WriteString(out, parts); err != nil {
 		return err
 	}
 	for i, m := range todo {
@@ -82,36 +114,57 @@ func writeReport(out io.Writer, o options, todo []measurement, results []measure
 	return writeGoals(out, goalsFor(o.minimalClient), todo, results)
 }
 
-// writeResults writes a Markdown table with a row for each measurement and server.
-func writeResults(out io.Writer, todo []measurement, results []measurementResult) error {
-	var rows strings.Builder
+// resultRows returns the rows of two Markdown tables: the rates of lockd's clusters, and the details of all servers.
+func resultRows(todo []measurement, results []measurementResult) (rates, details string) {
+	row := func(cells []string) string {
+		return strings.ReplaceAll("| "+strings.Join(cells, " | ")+" |\n", "  ", " ") // empty cells
+	}
 	for i, m := range todo {
 		if m.workload == idleWorkload {
 			continue // has no operations
 		}
+		w, _ := findLockWorkload(m.workload)
+		hasRate := m.stage() != failoverStage && !w.isLockdOnly // there, the fault or the hold sets it
 		for _, server := range m.servers {
 			for _, reports := range results[i].reports[server] {
-				row := "| " + strings.Join(results[i].cells(m, server, reports), " | ") + " |\n"
-				rows.WriteString(strings.ReplaceAll(row, "  ", " ")) // empty cells
+				if hasRate && server != etcdName && server != redisName {
+					rates += row(results[i].rateCells(m, server, reports))
+				}
+				details += row(results[i].detailCells(m, server, reports))
 			}
 		}
 	}
-	_, err := io.WriteString(out, resultsHeader+rows.String()+"\n")
-	return err
+	return rates, details
 }
 
-// cells returns the row for the rounds of one server. A cell is empty if its value was not measured.
-func (r measurementResult) cells(m measurement, server string, reports []*load.Report) []string {
-	f, name := computeMedians(reports), server
+// serverName also names the target nodes if a server was measured at several.
+func (r measurementResult) serverName(server string, reports []*load.Report) string {
 	if len(r.reports[server]) > 1 {
-		name += " (" + reports[0].TargetNodes + ")"
+		return server + " (" + reports[0].TargetNodes + ")"
+	}
+	return server
+}
+
+// rateCells returns the row for the rounds of one server. A ratio is empty if the other server was not measured.
+func (r measurementResult) rateCells(m measurement, server string, reports []*load.Report) []string {
+	perSecond, description := computeMedians(reports).perSecond, descriptions[m.String()]
+	if name := r.serverName(server, reports); name != lockdName {
+		description = name
 	}
 	ratioTo := func(other string) string {
-		if server == etcdName || server == redisName || r.reports[other] == nil {
+		if r.reports[other] == nil {
 			return ""
 		}
-		return fmt.Sprintf("%.2f", f.perSecond/computeMedians(r.reports[other][0]).perSecond)
+		return fmt.Sprintf("%.2f", perSecond/computeMedians(r.reports[other][0]).perSecond)
 	}
+	return []string{
+		description, "`" + m.String() + "`", fmt.Sprintf("%.0f", perSecond), ratioTo(etcdName), ratioTo(redisName),
+	}
+}
+
+// detailCells returns the row for the rounds of one server. A cell is empty if its value was not measured.
+func (r measurementResult) detailCells(m measurement, server string, reports []*load.Report) []string {
+	f := computeMedians(reports)
 	var serverCPU, busiestCPU, entries string
 	if len(reports[0].Servers) > 0 {
 		serverCPU, busiestCPU = fmt.Sprintf("%.0f", f.serverCPU), fmt.Sprintf("%.0f", f.busiestCPU)
@@ -120,7 +173,7 @@ func (r measurementResult) cells(m measurement, server string, reports []*load.R
 		entries = fmt.Sprintf("%.2f", medianOf(r.entries[server]))
 	}
 	return []string{
-		"`" + m.String() + "`", name, fmt.Sprintf("%.0f", f.perSecond), ratioTo(etcdName), ratioTo(redisName),
+		"`" + m.String() + "`", r.serverName(server, reports),
 		fmt.Sprintf("%.2f", f.p50), fmt.Sprintf("%.2f", f.p99), fmt.Sprintf("%.0f", f.longest),
 		serverCPU, busiestCPU, fmt.Sprintf("%.0f", f.clientCPU), entries,
 	}

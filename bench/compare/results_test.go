@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,13 +10,15 @@ import (
 	"lockd/internal/testing/manual"
 )
 
-// splitAtMarkers returns the text between the page's markers, and the text after them.
-func splitAtMarkers(t *testing.T, text string) (forPage, after string) {
+// splitAtMarkers returns the text between the markers of a part, and the text after them.
+func splitAtMarkers(t *testing.T, text, part string) (forPage, after string) {
 	t.Helper()
-	_, rest, _ := strings.Cut(text, pageBegin)
-	forPage, after, found := strings.Cut(rest, pageEnd)
-	if !found || !strings.HasPrefix(forPage, resultsHeader) {
-		t.Fatalf("no table of results between the markers:\n%s", text)
+	begin, end := markersOf(part)
+	_, rest, _ := strings.Cut(text, begin)
+	forPage, after, found := strings.Cut(rest, end)
+	if header := map[string]string{summaryPart: ratesHeader, detailsPart: detailsHeader}[part]; !found ||
+		!strings.HasPrefix(forPage, header) {
+		t.Fatalf("no table between the markers of %s:\n%s", part, text)
 	}
 	return forPage, after
 }
@@ -30,8 +33,8 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 	if err := writeReport(&out, options{minimalClient: true, showGoals: true}, todo, results); err != nil {
 		t.Fatal(err)
 	}
-	forPage, after := splitAtMarkers(t, out.String())
-	if !strings.Contains(forPage, "| `foreign/1` | lockd | 500 |") || strings.Contains(forPage, "goal") {
+	forPage, after := splitAtMarkers(t, out.String(), summaryPart)
+	if !strings.Contains(forPage, "| `foreign/1` | 500 |") || strings.Contains(forPage, "goal") {
 		t.Errorf("want results and no goals for the page:\n%s", forPage)
 	}
 	if !strings.Contains(after, "| 1.50 | at most 1.80 | met |") {
@@ -39,14 +42,42 @@ func TestGoalsFollowThePartForThePage(t *testing.T) {
 	}
 }
 
-// The page has the output of the command, so a new measurement needs a new run.
-func TestPageHasAllMeasurements(t *testing.T) {
-	table, _ := splitAtMarkers(t, manual.Read(t, "docs/performance.md"))
-	for _, m := range defaultMeasurements(false) {
+// The pages have the output of the command, so a new measurement needs a new run.
+func TestPagesHaveAllMeasurements(t *testing.T) {
+	summary, _ := splitAtMarkers(t, manual.Read(t, "docs/performance.md"), summaryPart)
+	details, _ := splitAtMarkers(t, manual.Read(t, "bench/README.md"), detailsPart)
+	rows := []string{"| CPU time of an idle cluster |", "| restart of a node"}
+	for name, words := range descriptions {
+		rows = append(rows, fmt.Sprintf("| %s | `%s` |", words, name))
+	}
+	for _, row := range rows {
+		if !strings.Contains(summary, row) {
+			t.Errorf("the summary lacks the row %q", row)
+		}
+	}
+	for _, m := range slices.DeleteFunc(defaultMeasurements(false), measurement.hasCosts) {
 		for _, server := range m.servers {
-			if row := fmt.Sprintf("| `%v` | %s ", m, server); strings.Contains(table, row) == (server == baselineName) {
-				t.Errorf("row %q: the page must have the rows of all servers except the baseline", row)
+			if row := fmt.Sprintf("| `%v` | %s ", m, server); strings.Contains(details, row) == (server == baselineName) {
+				t.Errorf("row %q: the details must have the rows of all servers except the baseline", row)
 			}
 		}
+	}
+}
+
+func TestCostsAreMedians(t *testing.T) {
+	rounds := func(values ...float64) (all [][]cost) {
+		for _, value := range values {
+			all = append(all, []cost{{"restart", "ms", value}})
+		}
+		return all
+	}
+	var out strings.Builder
+	err := writeCosts(&out, []measurementResult{
+		{costs: map[string][][]cost{lockdName: rounds(900, 100, 200), etcdName: rounds(800, 1, 9000)}},
+		{costs: map[string][][]cost{lockdName: rounds(7)}},
+		{},
+	})
+	if want := "| restart | 200 ms | 0.25 |\n| restart | 7 ms | |\n\n"; err != nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got %q and %v, want %q at the end", &out, err, want)
 	}
 }

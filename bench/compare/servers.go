@@ -18,8 +18,9 @@ type measuredServer struct {
 	name       string
 	addrs      []string // URLs, except for Redis
 	processIDs []int
-	cluster    *proc.Cluster // nil for other services than lockd
-	isProfiled bool          // the nodes are from buildWithProfiler
+	cluster    *proc.Cluster        // nil for other services than lockd
+	etcdNodes  map[string]*etcdNode // by address
+	isProfiled bool                 // the nodes are from buildWithProfiler
 
 	// These are empty with --open. The secrets are tokens or passwords: that of the workers, and that for the set-up.
 	ca                  *certificateAuthority

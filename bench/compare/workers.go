@@ -64,6 +64,7 @@ func measureWorkers(
 	}
 	report, err = r.measure(ctx, config, lockers)
 	check(err)
+	check(r.runner.releaseRenewedLocks())
 	check(r.closeClients())
 	if countsEntries {
 		entriesPerPair = float64(settledEntries(h, s)-entriesBefore) / float64(r.pairs.Load())
@@ -105,6 +106,8 @@ func (r *workerRound) newClient(ctx context.Context) (serviceClient, error) {
 		return newEtcdClient(s, r.runner.lockWorkload)
 	case s.name == redisName:
 		return newRedisClient(s)
+	case r.runner.isRenewal:
+		return restClient{s.newGoClient(s.secret), s}, nil
 	default:
 		return goClient{s.newGoClient(s.secret)}, nil
 	}

@@ -18,6 +18,7 @@ type locker func(ctx context.Context, names []string) (grant, error)
 type grant struct {
 	tokens  []uint64 // one for each lock; nil if the service has no fencing tokens
 	release func() error
+	renew   func() error // only for a workload with isRenewal
 }
 
 // lockWorkload describes the pairs that each worker repeats. It is the same for all services.
@@ -31,6 +32,10 @@ type lockWorkload struct {
 	isHandOff bool
 	// isLockdOnly excludes etcd and Redis, because the hold would give all services the same rate.
 	isLockdOnly bool
+	// isOneNamespace puts all own locks of a worker into one namespace.
+	isOneNamespace bool
+	// isRenewal replaces the pairs with the renewals of one lock. It excludes Redis.
+	isRenewal bool
 }
 
 var lockWorkloads = map[string]lockWorkload{
@@ -41,6 +46,9 @@ var lockWorkloads = map[string]lockWorkload{
 	"transfer": {locksPerPair: 2, commonLocks: 1000, holdTime: time.Millisecond},
 	"hold":     {locksPerPair: 3, holdTime: 500 * time.Millisecond, isLockdOnly: true},
 	"python":   {locksPerPair: 1, isSeparate: true, isPython: true},
+
+	"multi-same":      {locksPerPair: 3, isOneNamespace: true},
+	"grant-keepalive": {locksPerPair: 1, isSeparate: true, isRenewal: true},
 }
 
 // separateSuffix in the name of a workload gives each worker its own client.
@@ -72,16 +80,22 @@ type pairRunner struct {
 	lockWorkload
 	namespaces []string
 	checkers   []exclusionChecker // by the number of a common lock
+
+	mu        sync.Mutex
+	stillHeld []grant // the locks that are being renewed
 }
 
 func newPairRunner(w lockWorkload, namespaces []string) *pairRunner {
-	return &pairRunner{w, namespaces, make([]exclusionChecker, w.commonLocks)}
+	return &pairRunner{lockWorkload: w, namespaces: namespaces, checkers: make([]exclusionChecker, w.commonLocks)}
 }
 
 // namespacesOf returns the namespaces that a worker uses.
 func (r *pairRunner) namespacesOf(worker int) (namespaces []string) {
 	if r.collides() {
 		return r.namespaces[:min(r.commonLocks, len(r.namespaces))]
+	}
+	if r.isOneNamespace {
+		return slices.Repeat([]string{r.namespaces[worker%len(r.namespaces)]}, r.locksPerPair)
 	}
 	for i := range r.locksPerPair {
 		namespaces = append(namespaces, r.namespaces[(worker+i)%len(r.namespaces)])
@@ -95,10 +109,13 @@ func (r *pairRunner) pairFunc(worker int, lock locker) func(context.Context) err
 		return func(ctx context.Context) error { return r.useCommonLocks(ctx, lock) }
 	}
 	namespaces, prefix, turn := r.namespacesOf(worker), "/w"+strconv.Itoa(worker)+"-", 0
+	if r.isRenewal {
+		return r.renewalFunc(namespaces[0]+prefix+"renewed", lock)
+	}
 	return func(ctx context.Context) error {
-		turn++
 		names := make([]string, len(namespaces))
 		for i, namespace := range namespaces {
+			turn++
 			names[i] = namespace + prefix + strconv.Itoa(turn%ownNames)
 		}
 		return lockAndRelease(ctx, lock, names, r.holdTime)

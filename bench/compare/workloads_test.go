@@ -115,3 +115,32 @@ func TestOwnLocksOfWorkersAreDistinct(t *testing.T) {
 		}
 	}
 }
+
+func TestMultiLockInOneNamespace(t *testing.T) {
+	r := newPairRunner(lockWorkloads["multi-same"], []string{"a", "b"})
+	pair := r.pairFunc(1, func(_ context.Context, names []string) (grant, error) {
+		isElsewhere := func(name string) bool { return !strings.HasPrefix(name, "b/") }
+		if len(slices.Compact(slices.Sorted(slices.Values(names)))) != 3 || slices.ContainsFunc(names, isElsewhere) {
+			t.Errorf("%v are not three locks of the worker's namespace", names)
+		}
+		return grant{release: func() error { return nil }}, nil
+	})
+	for range 2 * ownNames {
+		if err := pair(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestRenewalsShareOneGrant(t *testing.T) {
+	var calls []string
+	call := func(name string) func() error { return func() error { calls = append(calls, name); return nil } }
+	r := newPairRunner(lockWorkloads["grant-keepalive"], []string{"a"})
+	renew := r.pairFunc(0, func(context.Context, []string) (grant, error) {
+		return grant{renew: call("renew"), release: call("release")}, call("acquire")()
+	})
+	err := errors.Join(renew(t.Context()), renew(t.Context()), r.releaseRenewedLocks())
+	if want := []string{"acquire", "renew", "renew", "release"}; err != nil || !slices.Equal(calls, want) {
+		t.Errorf("got %v and %v, want %v", calls, err, want)
+	}
+}

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sync/errgroup"
+
+	"lockd/bench/load"
+	"lockd/internal/testing/proc"
+)
+
+// cost is a figure of which less is better, from one round on one server.
+type cost struct {
+	subject, unit string
+	value         float64
+}
+
+func measureCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	if m.workload == quietWorkload {
+		return measureIdleCosts(ctx, h, o, m, s)
+	}
+	if s.name == etcdName {
+		s.addrs = etcdLeaderFirst(h, s)
+	}
+	return measureRestart(ctx, h, o, m, s)
+}
+
+// idleDurations is the length of an idle measurement in units of --duration. The kernel counts CPU time in steps of
+// 10 ms, and an idle node needs few of them.
+const idleDurations = 5
+
+// measureIdleCosts observes a cluster that has never had a lock.
+func measureIdleCosts(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	config := o.loadConfig(m, s)
+	config.Duration *= idleDurations
+	report, err := load.MeasurePairs(ctx, config, nil)
+	h.check(err)
+	resident, _, err := readMemory(s.processIDs)
+	h.check(err)
+	return []cost{
+		{"CPU time of an idle cluster", "ms a second", 1000 * report.ServerCPUSeconds() / report.Seconds},
+		{"memory of an idle node", "MB", slices.Max(resident)},
+	}
+}
+
+// pairsBeforeRestart is the work that each server does before each restart, so that all have the same history.
+const pairsBeforeRestart = 50_000
+
+// measureRestart stops a node with SIGTERM, and measures the time from its start until it is ready.
+func measureRestart(ctx context.Context, h *harness, o options, m measurement, s measuredServer) []cost {
+	runPairs(ctx, h, o, m, s)
+	var start, awaitReady func()
+	var processID func() int
+	if s.cluster != nil {
+		n := s.cluster.Nodes[len(s.cluster.Nodes)-1]
+		n.Signal(syscall.SIGTERM)
+		n.AwaitExit(proc.Patience)
+		start, awaitReady, processID = n.Start, func() { n.AwaitReady(proc.Patience) }, n.ProcessID
+	} else {
+		compactEtcd(ctx, h, s)
+		n := s.etcdNodes[s.addrs[len(s.addrs)-1]] // a follower
+		n.stop()
+		start, awaitReady, processID = n.start, n.awaitReady, n.processID
+	}
+	began := time.Now()
+	start()
+	awaitReady()
+	elapsed := time.Since(began)
+	process, err := procfs.NewProc(processID())
+	h.check(err)
+	stat, err := process.Stat()
+	h.check(err)
+	return []cost{
+		{"restart of a node, until it is ready", "ms", 1000 * elapsed.Seconds()},
+		{"CPU time of that restart", "ms", 1000 * stat.CPUTime()},
+	}
+}
+
+func runPairs(ctx context.Context, h *harness, o options, m measurement, s measuredServer) {
+	w := lockWorkloads["pair"]
+	r := &workerRound{server: s, runner: newPairRunner(w, workloadNamespaces(h, o.loadConfig(m, s), s, w))}
+	lockers, err := r.connect(ctx, m.clients)
+	h.check(err)
+	var workers errgroup.Group
+	for worker, lock := range lockers {
+		pair := r.runner.pairFunc(worker, lock)
+		workers.Go(func() error {
+			for n := worker; n < pairsBeforeRestart; n += len(lockers) {
+				if err := pair(ctx); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	h.check(workers.Wait())
+	h.check(r.closeClients())
+}
+
+// writeCosts writes a Markdown table with the median of each cost, if any were measured.
+func writeCosts(out io.Writer, results []measurementResult) error {
+	var rows strings.Builder
+	for _, r := range results {
+		if len(r.costs[lockdName]) == 0 {
+			continue
+		}
+		for i, c := range r.costs[lockdName][0] {
+			own, ratio := medianCost(r.costs[lockdName], i), ""
+			if rounds := r.costs[etcdName]; len(rounds) > 0 {
+				ratio = fmt.Sprintf("%.2f ", own/medianCost(rounds, i))
+			}
+			fmt.Fprintf(&rows, "| %s | %.0f %s | %s|\n", c.subject, own, c.unit, ratio)
+		}
+	}
+	if rows.Len() == 0 {
+		return nil
+	}
+	_, err := io.WriteString(out, "| less is better | lockd | × etcd |\n| --- | ---: | ---: |\n"+rows.String()+"\n")
+	return err
+}
+
+func medianCost(rounds [][]cost, i int) float64 {
+	var values []float64
+	for _, costs := range rounds {
+		values = append(values, costs[i].value)
+	}
+	return medianOf(values)
+}
