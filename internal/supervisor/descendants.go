@@ -34,8 +34,8 @@ type descendants struct {
 // groupHints name the process groups in which a process that is no subreaper finds the orphans that it has not seen.
 type groupHints struct {
 	job int // see lineage
-	// announced is where the supervisor leaves the command's group for the watchdog. It is nil in the supervisor.
-	announced *atomic.Int64
+	// The supervisor passes the command's own group to the watchdog. Each of them has only its side of that memory.
+	toWatchdog, fromSupervisor *atomic.Int64
 }
 
 // startDescendants starts the first process. onStop is called when that process has been
@@ -59,6 +59,9 @@ func startDescendants(
 	}
 	if err != nil {
 		return nil, err
+	}
+	if hints.toWatchdog != nil { // first, because the watchdog cannot find the command if this process is killed before
+		hints.toWatchdog.Store(int64(cmd.Process.Pid))
 	}
 	d := &descendants{
 		ended: make(chan syscall.WaitStatus, 1), allGone: make(chan struct{}), report: report, reported: make(map[int]bool),
@@ -141,8 +144,8 @@ func (d *descendants) remember() {
 func (d *descendants) list() []process {
 	d.mu.Lock()
 	defer d.mu.Unlock() // held while the system is asked, or an older list could replace a newer one
-	if d.lineage != nil && d.hints.announced != nil {
-		if group := d.hints.announced.Swap(0); group != 0 { // only once, because an empty group's id is reused
+	if d.lineage != nil && d.hints.fromSupervisor != nil {
+		if group := d.hints.fromSupervisor.Swap(0); group != 0 { // only once, because an empty group's id is reused
 			d.lineage.addGroup(int(group))
 		}
 	}

@@ -197,11 +197,11 @@ func (s *Supervisor) start(cmd *exec.Cmd, report func(string), onStop func(stopp
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU)
 		defer signal.Ignore(syscall.SIGTTOU)
 	}
-	d, err := startDescendants(cmd, groupHints{job: groupIfLedBy(os.Getppid(), s.group)}, report, onStop)
-	if err == nil && s.group == 0 {
-		s.permission.newGroup.Store(int64(cmd.Process.Pid))
+	hints := groupHints{job: groupIfLedBy(os.Getppid(), s.group)}
+	if s.group == 0 {
+		hints.toWatchdog = &s.permission.newGroup
 	}
-	return d, err
+	return startDescendants(cmd, hints, report, onStop)
 }
 
 // deliver sends a signal to the processes that would have got it if the command had run in the watchdog's place.

@@ -140,7 +140,7 @@ func startSupervisor(locks string, report func(string)) (*watchdog, error) {
 	// A group of its own: ctrl-Z and ctrl-C are for the command, and must not keep the
 	// supervisor from its work.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	hints := groupHints{job: groupIfLedBy(os.Getpid(), group), announced: &permission.newGroup}
+	hints := groupHints{job: groupIfLedBy(os.Getpid(), group), fromSupervisor: &permission.newGroup}
 	d, err := startDescendants(cmd, hints, report, func(bool) {})
 	if err != nil {
 		return nil, errors.Join(err, forward.Close())
