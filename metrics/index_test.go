@@ -10,7 +10,8 @@ import (
 )
 
 // helpDetails matches the parentheses of a help text, and what follows its first clause.
-var helpDetails = regexp.MustCompile(` \([^)]*\)|(, by |[.;:] ).*|\.$`)
+var helpDetails = regexp.MustCompile(` \([^)]*\)|\.$|([.;:] | while this node led|` +
+	`, (by|else|or 0|0 if|which|whichever|without|in steps|including|per)\b).*`)
 
 // The manual lists every metric with its labels. TestEveryMetricHasASample checks that the scrape lacks none.
 func TestGeneratedMetricIndex(t *testing.T) {

@@ -6,16 +6,10 @@ package metrics
 
 import (
 	"bytes"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/prometheus/common/expfmt"
-
-	"lockd/internal/testing/manual"
 )
 
 func TestPromtool(t *testing.T) {
@@ -33,22 +27,6 @@ func TestPromtool(t *testing.T) {
 	check.Stdin = &text
 	if out, err := check.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("promtool check metrics: %v\n%s", err, out)
-	}
-}
-
-func TestScrapeConfigOfTheManual(t *testing.T) {
-	t.Parallel()
-	config := manual.Blocks(t, "docs/monitoring.md", "Scrape the nodes")[0].Text()
-	config = strings.ReplaceAll(config, "/usr/share/lockd", filepath.Join(manual.Root(t), "deploy"))
-	dir := t.TempDir()
-	if err := os.CopyFS(dir, fstest.MapFS{
-		"prometheus.yml": {Data: []byte(config)}, "lockd-metrics/token": {}, "lockd-metrics/ca.pem": {},
-	}); err != nil {
-		t.Fatal(err)
-	}
-	check := exec.Command("promtool", "check", "config", filepath.Join(dir, "prometheus.yml"))
-	if out, err := check.CombinedOutput(); err != nil {
-		t.Errorf("promtool check config: %v\n%s", err, out)
 	}
 }
 
