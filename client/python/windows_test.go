@@ -58,11 +58,14 @@ observer.lock("refused/last", ttl=3600)
 for name in names:
     start(lambda name=name: client.lock(name))
 until_sockets_are_used_up()
-try:
-    client.lock("refused/last", wait=1)
-except lockd.LockdError as e:
-    say("512 sockets" in str(e) or e)
-os._exit(0)
+while True:
+    try:
+        client.lock("refused/last", wait=1)
+    except lockd.LockHeld:
+        pass  # the first try, which needs no socket of a wait, has taken the whole second
+    except lockd.LockdError as e:
+        say("512 sockets" in str(e) or e)
+        os._exit(0)
 `, []string{"True"}},
 		{"a failure to connect has Winsock's name", `
 import errno, socket
