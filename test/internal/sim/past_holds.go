@@ -51,6 +51,7 @@ type pastOfLock struct {
 type sentAcquire struct {
 	lease          lease.ID // zero if it creates one
 	possibleGrants int      // the sends that were not certainly refused
+	wasResent      bool     // by its node, after a lost response from the leader
 }
 
 // actualGrant is a grant in the log, whose response may have been lost.
@@ -108,7 +109,7 @@ func (p *pastHolds) noteSend(cmd *leasepb.Command, now time.Duration) (noteOutco
 func (p *pastHolds) noteAcquire(a *leasepb.Acquire) (noteOutcome func(requestOutcome)) {
 	var wanted []*sentAcquire
 	for _, l := range a.Locks {
-		w := recordOf(p.acquires, ownedLock{cmp.Or(a.Owner, a.OneShot.GetOwner()), lockName{l.Namespace, l.Lock}})
+		w := p.acquireOf(a, l)
 		w.lease = lease.IDFromBytes(a.Lease)
 		w.possibleGrants++
 		wanted = append(wanted, w)
@@ -127,6 +128,21 @@ func (p *pastHolds) noteAcquire(a *leasepb.Acquire) (noteOutcome func(requestOut
 			}
 		}
 	}
+}
+
+// noteEntry records that a node has sent an acquire again.
+func (p *pastHolds) noteEntry(cmd *leasepb.Command) {
+	a := cmd.GetAcquire()
+	if a.GetAttempt().GetSendCount() <= 1 {
+		return
+	}
+	for _, l := range a.Locks {
+		p.acquireOf(a, l).wasResent = true
+	}
+}
+
+func (p *pastHolds) acquireOf(a *leasepb.Acquire, l *leasepb.LockRequest) *sentAcquire {
+	return recordOf(p.acquires, ownedLock{cmp.Or(a.Owner, a.OneShot.GetOwner()), lockName{l.Namespace, l.Lock}})
 }
 
 // noteAcknowledgement records which reports the released holds may have: that of this send, or with a key that of an
@@ -232,7 +248,11 @@ func (s *Sim) checkPastHold(name lockName, h *leasepb.PastHold) error {
 	}
 	toldOwner, wasTold := p.of(name).toldOwners[h.Token]
 	_, isBatched := s.reference.sentAcquires[ownedLock{g.owner, name}]
-	isRefused := recordOf(p.acquires, ownedLock{g.owner, name}).possibleGrants == 0
+	sent := recordOf(p.acquires, ownedLock{g.owner, name})
+	// A grant can be forced or expire before its node hears of it. The node's retry then starts afresh, and can be
+	// refused (R27). Others saw that hold and waited for it, so the history is right to have it.
+	wasLostUnheard := sent.wasResent && h.End != leasepb.EventType_EVENT_RELEASED
+	isRefused := sent.possibleGrants == 0 && !wasLostUnheard
 	if isRefused && !wasTold && !isBatched && !s.trackedAcquire(g.owner).hasRenamedEntry {
 		return errors.New("whose client was refused")
 	}

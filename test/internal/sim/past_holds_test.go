@@ -30,6 +30,9 @@ func TestWrongHistoriesAreReported(t *testing.T) {
 	hold := func(token uint64, owner string, status uint32) *leasepb.PastHold {
 		return &leasepb.PastHold{Token: token, Owner: owner, End: leasepb.EventType_EVENT_RELEASED, ExitStatus: &status}
 	}
+	forced := func(token uint64, owner string) *leasepb.PastHold {
+		return &leasepb.PastHold{Token: token, Owner: owner, End: leasepb.EventType_EVENT_FORCED}
+	}
 	type holds = []*leasepb.PastHold
 	for _, c := range []struct {
 		name      string
@@ -46,18 +49,25 @@ func TestWrongHistoriesAreReported(t *testing.T) {
 		{"changed", []holds{{hold(7, "a", 1)}, {hold(7, "a", 2)}}, "changed"},
 		{"another owner", []holds{{hold(7, "b", 1)}}, "named the owner"},
 		{"a refused owner", []holds{{hold(8, "b", 1)}}, "was refused"},
+		{"a refused owner, forced", []holds{{forced(8, "b")}}, "was refused"},
+		{"forced before its node's retry", []holds{{forced(10, "c"), hold(7, "a", 1)}}, ""},
+		{"released before its node's retry", []holds{{hold(10, "c", 1)}}, "was refused"},
 		{"another token", []holds{{hold(9, "a", 1)}}, "never granted"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := newSimulation(Config{})
 			s.reference = newReferenceModel(s)
 			other := lease.NewID("jobs", [12]byte{2})
-			s.pastHolds.of(name).grants = map[uint64]actualGrant{7: {id, "a"}, 8: {other, "b"}}
+			s.pastHolds.of(name).grants = map[uint64]actualGrant{7: {id, "a"}, 8: {other, "b"}, 10: {other, "c"}}
 			grants := []*leasepb.Grant{{Namespace: name.namespace, Lock: name.lock, Token: 7, Owner: "a"}}
 			result := &leasepb.Result{Grants: grants, Released: grants}
-			outcomes := map[string]history.Outcome{"a": history.OutcomeGranted, "b": history.OutcomeRefused}
+			outcomes := map[string]history.Outcome{
+				"a": history.OutcomeGranted, "b": history.OutcomeRefused, "c": history.OutcomeRefused,
+			}
+			locks := []*leasepb.LockRequest{{Namespace: name.namespace, Lock: name.lock}}
+			resent := &leasepb.Acquire{Owner: "c", Locks: locks, Attempt: &leasepb.Attempt{SendCount: 2}}
+			s.pastHolds.noteEntry(&leasepb.Command{Op: &leasepb.Command_Acquire{Acquire: resent}})
 			for owner, kind := range outcomes {
-				locks := []*leasepb.LockRequest{{Namespace: name.namespace, Lock: name.lock}}
 				noteOutcome := s.pastHolds.noteAcquire(&leasepb.Acquire{Owner: owner, Locks: locks})
 				noteOutcome(requestOutcome{kind: kind, result: result})
 			}

@@ -320,6 +320,7 @@ func (w *referenceModel) applyNewEntry(r *groupRecord, e consensus.Entry) {
 	for _, l := range cmd.GetNoteLostLocks().GetLocks() {
 		w.noteLoss(grantKey{lockName{l.Lock.Namespace, l.Lock.Lock}, lease.IDFromBytes(l.Lease), l.Token})
 	}
+	w.sim.pastHolds.noteEntry(cmd)
 	w.appliedCommand, w.intentsBeforeEntry = cmd, intentsOf(r.fullState)
 	move := moveOfCommand(cmd)
 	pending := make(map[lease.TransactionID]*lease.Transaction)

@@ -197,9 +197,12 @@ func report(t *testing.T, r *Report, err error) {
 	if dirErr != nil {
 		t.Fatal(err, dirErr)
 	}
-	t.Errorf("%v\nagain, with a trace: go test ./test/internal/sim -run 'TestSeeds' "+
-		"-sim.seed %d -sim.runs 1 -sim.duration %s -sim.trace /tmp/trace.txt\nhistory: %s",
-		err, r.Seed, *durationFlag, dir)
+	again := fmt.Sprintf("-run '^%s$', with the same tags and flags, and", t.Name()) // a scenario has its own seeds
+	if t.Name() == "TestSeeds" {
+		again = fmt.Sprintf("-run TestSeeds -sim.seed %d -sim.runs 1 -sim.duration %s", r.Seed, *durationFlag)
+	}
+	t.Errorf("%v\nagain, with a trace: go test ./test/internal/sim %s -sim.trace /tmp/trace.txt\nhistory: %s",
+		err, again, dir)
 	f, fileErr := os.Create(filepath.Join(dir, "history.json"))
 	if fileErr == nil {
 		fileErr = errors.Join(history.WriteJSON(f, r.History), f.Close())
