@@ -175,23 +175,25 @@ func TestChaosMassExpiry(t *testing.T) {
 
 // With 10,000 requests waiting for one lock, the lock must be granted in the order of
 // arrival, to one client for each release, and almost as fast as with 16. The test
-// measures both queues in turns, so that the load on the machine is the same.
+// measures both queues in turns, so that the load on the machine is the same. It compares
+// the median turns, because a new cluster may rebalance its leaders meanwhile. All waits
+// are then sent again, which stalls one turn of either queue.
 func TestChaosTenThousandWaiters(t *testing.T) {
 	c := proc.StartCluster(t, proc.Options{})
 	url := c.AwaitLeader(c.Nodes[0].URL, "jobs").URL
 	few, many := newLine(t, url, c.NodeURLs(), "few", 16), newLine(t, url, c.NodeURLs(), "many", 10_000)
 	const turns, count = 20, 100
-	var withFew, withMany time.Duration
+	var withFew, withMany times
 	for range turns {
-		withFew += few.handOver(count)
-		withMany += many.handOver(count)
+		withFew.add(few.handOver(count))
+		withMany.add(many.handOver(count))
 	}
 	few.leave()
 	many.leave()
-	perSecond := func(d time.Duration) float64 { return turns * count / d.Seconds() }
-	t.Logf("grants to waiters per second: %.0f with 16 waiters, %.0f with 10,000", perSecond(withFew), perSecond(withMany))
-	if perSecond(withMany) < 0.8*perSecond(withFew) {
-		t.Errorf("%.0f grants to waiters/s with 10,000 waiters, %.0f with 16", perSecond(withMany), perSecond(withFew))
+	fewRate, manyRate := count/withFew.at(0.5).Seconds(), count/withMany.at(0.5).Seconds()
+	t.Logf("grants to waiters per second: %.0f with 16 waiters, %.0f with 10,000", fewRate, manyRate)
+	if manyRate < 0.8*fewRate {
+		t.Errorf("%.0f grants to waiters/s with 10,000 waiters, %.0f with 16", manyRate, fewRate)
 	}
 }
 
