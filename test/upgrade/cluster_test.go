@@ -189,8 +189,9 @@ func (c *cluster) backup(binary string) string {
 		if err == nil {
 			return true
 		}
-		// Earlier releases give up if a leader changes, which their own balancing can cause.
-		if binary == proc.BuildBinary(c.t) || !strings.Contains(string(output), "try again") {
+		// Earlier releases give up if a leader changes, which their own balancing can cause. Their messages differ,
+		// so any failure of theirs is retried.
+		if binary == proc.BuildBinary(c.t) {
 			c.t.Fatalf("%s: %v\n%s", cmd, err, output)
 		}
 		c.t.Logf("%s: %s", cmd, output)
