@@ -112,11 +112,18 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 			return
 		case id != first:
 		case status.Stopped(), status.Continued():
-			onStop(status.Stopped())
+			onStop(!isContinued(status))
 		default:
 			d.ended <- status
 		}
 	}
+}
+
+// isContinued reports whether a process that has not exited was continued, as opposed to stopped. macOS encodes that as
+// a stop by SIGCONT. WaitStatus.Continued is wrong there, because it compares the signal with SIGSTOP.
+func isContinued(status syscall.WaitStatus) bool {
+	const continuedOnLinux = 0xffff
+	return status == continuedOnLinux || syscall.Signal(status>>8) == syscall.SIGCONT
 }
 
 // track notes new processes until none is left. Others can kill a parent without warning, as Ctrl-C does.
