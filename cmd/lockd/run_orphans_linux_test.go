@@ -58,6 +58,8 @@ func TestRunWithoutASubreaper(t *testing.T) {
 			`sh -c "while kill -0 $$; do sleep 0.01; done; echo >started; exec sleep 600" >/dev/null 2>&1 & ` +
 			"echo $! >worker\nEND\n"
 		withoutTerminal = unseen + `setsid -w env ` + run + `--grace 2s` + job
+		// Each process starts the next one and exits, so a list of all processes often has none of them.
+		chain = `cat >job <<'END'` + "\ntrap '' TERM; echo >>log; sh job >/dev/null 2>&1 &\nEND\n"
 	)
 	runScripts(t, map[string]scriptCase{
 		"the imitation works": {run + `--close $a -- sh -c 'echo $PPID >supervisor
@@ -77,6 +79,10 @@ func TestRunWithoutASubreaper(t *testing.T) {
 		},
 		"a background job and a stopped supervisor": {
 			withoutTerminal + `kill -STOP $(cat supervisor); ` + free, "124 free", "the lock is lost",
+		},
+		"a chain of short processes": {
+			chain + `setsid -w env ` + run + `$a -- sh job; cp log before; sleep 0.5; cmp log before && echo ended; rm job`,
+			"ended", "terminating processes",
 		},
 		"a background job at a terminal": {
 			unseen + `script -qec "exec env ` + run + `$a -- sh job" /dev/null >&2 & read x <started; ` + free,

@@ -106,7 +106,7 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 		id, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
 		switch {
 		case errors.Is(err, syscall.ECHILD):
-			for d.lineage != nil && len(d.list()) > 0 { // orphans are the children of init
+			for d.lineage != nil && d.hasOrphans() {
 				time.Sleep(trackInterval)
 			}
 			return
@@ -124,6 +124,15 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 func isContinued(status syscall.WaitStatus) bool {
 	const continuedOnLinux = 0xffff
 	return status == continuedOnLinux || syscall.Signal(status>>8) == syscall.SIGCONT
+}
+
+// hasOrphans reports whether descendants are left that have become the children of init. A list can miss a process that
+// starts meanwhile, and at a terminal no group gives it away. The next list has it.
+func (d *descendants) hasOrphans() bool {
+	if len(d.list()) > 0 {
+		return true
+	}
+	return len(d.list()) > 0
 }
 
 // track notes new processes until none is left. Others can kill a parent without warning, as Ctrl-C does.
@@ -164,22 +173,36 @@ func (d *descendants) list() []process {
 		return descendantsOf(all, isChildOf(syscall.Getpid()))
 	}
 	if err == nil { // a failure must not look like the exit of all
-		d.lineage.update(all)
+		d.lineage.update(all, hasMembers)
 	}
 	return d.lineage.living
 }
+
+func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }
 
 // askToExit lets all processes clean up. A stopped process gets the first signal after the second.
 func (d *descendants) askToExit() { d.signal(syscall.SIGTERM, syscall.SIGCONT) }
 
 // killOnce kills the processes that exist now.
-func (d *descendants) killOnce() { d.signal(syscall.SIGKILL) }
+func (d *descendants) killOnce() {
+	d.signal(syscall.SIGKILL)
+	if d.lineage == nil {
+		return
+	}
+	// A listed process may have started another one since. A signal for its group reaches that too.
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for group := range d.lineage.groups {
+		_ = syscall.Kill(-group, syscall.SIGKILL) // it may be empty by now; signal has reported other users' processes
+	}
+}
 
 // signal sends signals to all processes.
 func (d *descendants) signal(signals ...syscall.Signal) {
 	for _, p := range d.list() {
 		for _, signal := range signals {
-			if err := syscall.Kill(p.id, signal); errors.Is(err, syscall.EPERM) {
+			err := syscall.Kill(p.id, signal)
+			if errors.Is(err, syscall.EPERM) && !p.isGroup() { // on macOS, a group of zombies gives that error too
 				d.reportOnce(p.id, fmt.Sprintf(
 					"process %v belongs to another user and cannot be ended; waiting until it has ended by itself", p))
 			}

@@ -2,7 +2,10 @@
 
 package supervisor
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 func isChildOf(parent int) func(process) bool {
 	return func(p process) bool { return p.parent == parent }
@@ -33,13 +36,17 @@ func descendantsOf(all []process, isRoot func(process) bool) (found []process) {
 // count too, which finds a background job whose shell was too quick to be seen. A process that leaves both its parent
 // and such a group between two updates escapes.
 //
+// No system lists its processes in one step. If a shell starts a job and exits meanwhile, the list shows neither. So
+// only the kernel can say that a group is empty, and a group whose members the list has missed counts as a whole.
+//
 // At a terminal, the command founds no group, but shares the watchdog's. If the watchdog leads that group, the only
-// other members are the rest of its pipeline, so an orphan that appears there counts too. If a script has started the
-// watchdog, an orphan could as well be the script's, and must be left alone.
+// other members are the rest of its pipeline. An orphan that appears there counts too, at the risk that it is the
+// pipeline's. If a script has started the watchdog, an orphan could as well be the script's, and must be left alone.
 type lineage struct {
 	root      int
 	job       int            // the group that the watchdog leads and shares with the command, or 0
 	living    []process      // as of the last update
+	zombies   []process      // likewise
 	groups    map[int]bool   // that descendants have founded, and that had members then
 	strangers map[int]uint64 // the start times of the members of job that were no descendants then
 }
@@ -77,8 +84,9 @@ func (l *lineage) isNewOrphanOfJob(p process) bool {
 	return l.isInJob(p) && p.parent == initProcess && !isStranger
 }
 
-// update replaces the living descendants with those in a complete list of processes.
-func (l *lineage) update(all []process) {
+// update replaces the living descendants with those in a list of all processes. hasMembers queries the kernel about a
+// process group, and counts zombies.
+func (l *lineage) update(all []process, hasMembers func(group int) bool) {
 	starts := make(map[int]uint64)
 	for _, p := range l.living {
 		starts[p.id] = p.startedAt
@@ -88,13 +96,36 @@ func (l *lineage) update(all []process) {
 		return p.parent == l.root || wasSeen && startedAt == p.startedAt || l.groups[p.group] || l.isNewOrphanOfJob(p)
 	})
 	l.noteStrangers(all, found)
-	// The id of a group is not reused while it has members, so an empty one must be forgotten.
-	groups := make(map[int]bool)
+
+	var living, zombies []process
 	for _, p := range found {
-		if p.group == p.id || l.groups[p.group] {
-			groups[p.group] = true
+		if p.group == p.id {
+			l.addGroup(p.group)
+		}
+		// A zombie does no work, and the init of a container may never reap it.
+		if p.isZombie {
+			zombies = append(zombies, p)
+		} else {
+			living = append(living, p)
 		}
 	}
-	// A zombie does no work, and the init of a container may never reap it.
-	l.living, l.groups = slices.DeleteFunc(found, func(p process) bool { return p.isZombie }), groups
+	for _, group := range slices.Sorted(maps.Keys(l.groups)) {
+		if !hasMembers(group) {
+			delete(l.groups, group) // its id can now be reused
+		} else if l.mayHaveMissed(group, found) {
+			living = append(living, process{id: -group, group: group})
+		}
+	}
+	l.living, l.zombies = living, zombies
+}
+
+// mayHaveMissed reports whether a list shows no living member of a group that is not empty, although there may be one.
+// Zombies explain why the group exists, but a new one may have started a child just before its exit.
+func (l *lineage) mayHaveMissed(group int, found []process) bool {
+	members := slices.DeleteFunc(slices.Clone(found), func(p process) bool { return p.group != group })
+	if slices.ContainsFunc(members, func(p process) bool { return !p.isZombie }) {
+		return false
+	}
+	isNew := func(zombie process) bool { return !slices.Contains(l.zombies, zombie) }
+	return len(members) == 0 || slices.ContainsFunc(members, isNew)
 }

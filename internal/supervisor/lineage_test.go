@@ -37,7 +37,40 @@ func TestLineage(t *testing.T) {
 		l := newLineage(root, terminalJob, others)
 		l.addGroup(shell)
 		for _, list := range tt.lists {
-			l.update(slices.Concat(others, list))
+			l.update(slices.Concat(others, list), func(group int) bool {
+				return slices.ContainsFunc(list, func(p process) bool { return p.group == group })
+			})
+		}
+		var got []int
+		for _, p := range l.living {
+			got = append(got, p.id)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+// The kernel says that the command's group has members, whatever the lists show.
+func TestLineageOfAGroupThatIsNotEmpty(t *testing.T) {
+	const root, shell, worker, wholeGroup = 10, 20, 30, -20
+	orphan := process{id: worker, parent: initProcess, group: shell}
+	zombie := func(id int) process { return process{id: id, parent: initProcess, group: shell, isZombie: true} }
+	for name, tt := range map[string]struct {
+		lists [][]process
+		want  []int
+	}{
+		"a missed member":              {[][]process{{}}, []int{wholeGroup}},
+		"the next list has it":         {[][]process{{}, {orphan}}, []int{worker}},
+		"a new zombie":                 {[][]process{{zombie(shell)}}, []int{wholeGroup}},
+		"a new zombie and its child":   {[][]process{{zombie(shell), orphan}}, []int{worker}},
+		"a zombie that nobody reaps":   {[][]process{{zombie(shell)}, {zombie(shell)}}, nil},
+		"a new zombie beside that one": {[][]process{{zombie(shell)}, {zombie(shell), zombie(worker)}}, []int{wholeGroup}},
+	} {
+		l := newLineage(root, 0, nil)
+		l.addGroup(shell)
+		for _, list := range tt.lists {
+			l.update(list, func(int) bool { return true })
 		}
 		var got []int
 		for _, p := range l.living {

@@ -2,7 +2,7 @@ package supervisor
 
 import "fmt"
 
-// process is a line of the system's list of processes.
+// process is a line of the system's list of processes. As in kill(2), a negative id stands for a whole process group.
 type process struct {
 	id, parent, group int
 	name              string
@@ -10,4 +10,11 @@ type process struct {
 	isZombie          bool
 }
 
-func (p process) String() string { return fmt.Sprintf("%d (%q)", p.id, p.name) }
+func (p process) isGroup() bool { return p.id < 0 }
+
+func (p process) String() string {
+	if p.isGroup() {
+		return fmt.Sprintf("group %d", p.group)
+	}
+	return fmt.Sprintf("%d (%q)", p.id, p.name)
+}

@@ -40,47 +40,17 @@ func newSharedFile() (*os.File, error) {
 }
 
 // listProcesses reads /proc. A process that ends meanwhile may be missing.
-func listProcesses() ([]process, error) { return listProcessesIn(procfs.DefaultMountPoint) }
-
-// maxListRounds keeps a machine that starts many processes from delaying a kill.
-const maxListRounds = 4
-
-// listProcessesIn reads the ids first and the processes afterwards. In between, a shell can start a background job and
-// exit. The list would show neither of them, and their group would look empty. So after an exit it looks for new ids.
-func listProcessesIn(directory string) (all []process, err error) {
-	system, err := procfs.NewFS(directory)
-	if err != nil {
-		return nil, err
-	}
-	isRead := make(map[int]bool)
-	for range maxListRounds {
-		found, err := system.AllProcs()
-		if err != nil {
-			return all, err
-		}
-		anyExited := false
-		for _, p := range found {
-			if isRead[p.PID] {
-				continue
-			}
-			isRead[p.PID] = true
-			stat, err := p.Stat()
-			if err != nil { // the process has exited
-				anyExited = true
-				continue
-			}
-			isZombie := stat.State == "Z" && stat.NumThreads == 1 // the state is only that of the first thread
-			anyExited = anyExited || isZombie
+func listProcesses() (all []process, err error) {
+	found, err := procfs.AllProcs()
+	for _, p := range found {
+		if stat, err := p.Stat(); err == nil { // else the process has ended
 			all = append(all, process{
 				id: stat.PID, parent: stat.PPID, group: stat.PGRP, name: stat.Comm, startedAt: stat.Starttime,
-				isZombie: isZombie,
+				isZombie: stat.State == "Z" && stat.NumThreads == 1, // the state is only that of the first thread
 			})
 		}
-		if !anyExited {
-			break
-		}
 	}
-	return all, nil
+	return all, err
 }
 
 // listNearby returns at least the descendants of this process. It is cheap on a machine with many processes, but can
