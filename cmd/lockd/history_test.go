@@ -50,7 +50,7 @@ func TestHistoryExplainsEachHold(t *testing.T) {
 
 	for command, want := range map[string]string{
 		"history jobs/nightly": `^STARTED .*\n.* bob .* still held\n.* - .* taken away: hangs\n` +
-			`.* ann .* failed with status 3: no disk\n\n$`,
+			`.* ann .* failed with status 3: no disk\n$`,
 		"status jobs/nightly": `\nbob .*\n\nlast hold .*first second.*\nSTARTED .*\n.* taken away: hangs\n$`,
 	} {
 		if got := run(command); !regexp.MustCompile(want).MatchString(got) {

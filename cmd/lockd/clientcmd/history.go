@@ -153,24 +153,34 @@ func writeHistory(out io.Writer, l *api.LockState, silences map[string]int64, hi
 	for _, h := range history.Holds {
 		rows = append(rows, holdRow(&h, h.DescribeEnd()))
 	}
+	notes := historyNotes(l, history)
 	if len(rows) == 0 {
 		fmt.Fprintf(out, "%s has no recorded holds\n", cli.SanitizeText(l.Namespace+"/"+l.Lock))
 	} else {
 		writeTable(out, holdHeadings, rows)
-		fmt.Fprintln(out)
+		if len(notes) > 0 {
+			fmt.Fprintln(out)
+		}
 	}
+	for _, note := range notes {
+		fmt.Fprintln(out, note)
+	}
+}
+
+func historyNotes(l *api.LockState, history *api.LockHistory) (notes []string) {
 	if more := l.HoldersCount - len(shownHolders(l)); more > 0 {
-		fmt.Fprintf(out, "\"lockd status NAME\" shows %s\n",
-			countedNoun(uint64(more), "more current holder", "more current holders"))
+		holders := countedNoun(uint64(more), "more current holder", "more current holders")
+		notes = append(notes, `"lockd status NAME" shows `+holders)
 	}
 	listsSuccess := slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.Succeeded() })
 	if !history.LastSuccessAt.IsZero() && !listsSuccess {
-		fmt.Fprintf(out, "last success: %s\n", formatLocalTime(history.LastSuccessAt))
+		notes = append(notes, "last success: "+formatLocalTime(history.LastSuccessAt))
 	}
 	// A job reports every run, so the note would only make its reader doubt the table.
 	if !slices.ContainsFunc(history.Holds, func(h api.Hold) bool { return h.ExitStatus != nil }) {
-		fmt.Fprintln(out, unrecordedNote)
+		notes = append(notes, unrecordedNote)
 	}
+	return notes
 }
 
 func writeLastHold(out io.Writer, h *api.Hold) {

@@ -41,7 +41,6 @@ a plain release within its first second is not recorded
 STARTED              HELD   OWNER  TOKEN  END
 2026-12-29 03:00:00  2h0m   web-2  29     failed with status 123: late
 2026-12-28 03:00:00  4m12s  web-1  28     succeeded
-
 `},
 		"a forgotten success, and a holder that has left since it was read": {
 			lock:    api.LockState{Holders: []api.Holder{holderOf(failed), holderOf(current)}, HoldersCount: 3},
