@@ -106,7 +106,7 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 		id, err := syscall.Wait4(-1, &status, syscall.WUNTRACED|syscall.WCONTINUED, nil)
 		switch {
 		case errors.Is(err, syscall.ECHILD):
-			for d.lineage != nil && d.hasOrphans() {
+			for d.lineage != nil && len(d.list()) > 0 { // orphans are the children of init
 				time.Sleep(trackInterval)
 			}
 			return
@@ -124,15 +124,6 @@ func (d *descendants) reap(first int, onStop func(stopped bool)) {
 func isContinued(status syscall.WaitStatus) bool {
 	const continuedOnLinux = 0xffff
 	return status == continuedOnLinux || syscall.Signal(status>>8) == syscall.SIGCONT
-}
-
-// hasOrphans reports whether descendants are left that have become the children of init. A list can miss a process that
-// starts meanwhile, and at a terminal no group gives it away. The next list has it.
-func (d *descendants) hasOrphans() bool {
-	if len(d.list()) > 0 {
-		return true
-	}
-	return len(d.list()) > 0
 }
 
 // track notes new processes until none is left. Others can kill a parent without warning, as Ctrl-C does.
@@ -160,22 +151,35 @@ func (d *descendants) remember() {
 func (d *descendants) list() []process {
 	d.mu.Lock()
 	defer d.mu.Unlock() // held while the system is asked, or an older list could replace a newer one
-	if d.lineage != nil && d.hints.fromSupervisor != nil {
+	if d.lineage == nil {
+		all, _ := d.listAllLocked() // a part is better than nothing
+		return descendantsOf(all, isChildOf(syscall.Getpid()))
+	}
+	if d.hints.fromSupervisor != nil {
 		if group := d.hints.fromSupervisor.Swap(0); group != 0 { // only once, because an empty group's id is reused
 			d.lineage.addGroup(int(group))
 		}
 	}
+	// A list without a living descendant needs a second look. It may have missed one that started meanwhile, which no
+	// group gives away at a terminal. Or it suspects a group because of a zombie that has left nothing behind.
+	for range 2 {
+		if all, ok := d.listAllLocked(); ok { // a failure must not look like the exit of all
+			d.lineage.update(all, hasMembers)
+		}
+		if slices.ContainsFunc(d.lineage.living, func(p process) bool { return !p.isGroup() }) {
+			break
+		}
+	}
+	return d.lineage.living
+}
+
+// listAllLocked lists the processes of the system, and reports the first failure.
+func (d *descendants) listAllLocked() (all []process, ok bool) {
 	all, err := listProcesses()
 	if err != nil {
 		d.reportOnceLocked(0, fmt.Sprintf("list the processes: %v", err))
 	}
-	if d.lineage == nil {
-		return descendantsOf(all, isChildOf(syscall.Getpid()))
-	}
-	if err == nil { // a failure must not look like the exit of all
-		d.lineage.update(all, hasMembers)
-	}
-	return d.lineage.living
+	return all, err == nil
 }
 
 func hasMembers(group int) bool { return !errors.Is(syscall.Kill(-group, 0), syscall.ESRCH) }

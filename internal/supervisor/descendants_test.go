@@ -3,8 +3,11 @@
 package supervisor
 
 import (
+	"os/exec"
+	"slices"
 	"syscall"
 	"testing"
+	"time"
 )
 
 func TestIsContinued(t *testing.T) {
@@ -21,5 +24,32 @@ func TestIsContinued(t *testing.T) {
 		if got := isContinued(tt.status); got != tt.want {
 			t.Errorf("%s: %t, want %t", name, got, tt.want)
 		}
+	}
+}
+
+// A process that has exited and waits for a slow init must not count as left behind, or its job would be a failure.
+func TestListOmitsAGroupOfZombies(t *testing.T) {
+	cmd := exec.Command("true")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	for {
+		all, err := listProcesses()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if slices.ContainsFunc(all, func(p process) bool { return p.id == cmd.Process.Pid && p.isZombie }) {
+			break
+		}
+		time.Sleep(time.Millisecond)
+	}
+	d := &descendants{lineage: newLineage(cmd.Process.Pid, 0, nil)}
+	d.lineage.addGroup(cmd.Process.Pid)
+	if left := d.list(); len(left) > 0 {
+		t.Errorf("%v is left", left)
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Error(err)
 	}
 }
