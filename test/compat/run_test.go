@@ -57,6 +57,14 @@ func runScript(t *testing.T, binary string, s script, role role) facts {
 		for _, word := range step.action {
 			action = append(action, r.expand(step.label, word))
 		}
+		// A release shows some fields only if its run is slow enough, and older ones never. The current tree waits for
+		// them, or they would count as removed.
+		if action[0] == "settle" {
+			if role == currentTree {
+				r.await(step.label, expectation, action[1:])
+			}
+			continue
+		}
 		if role == currentTree && step.label == "metrics" {
 			r.awaitCensus(expectation, action)
 		}
