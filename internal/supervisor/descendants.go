@@ -193,11 +193,12 @@ func (d *descendants) killOnce() {
 	if d.lineage == nil {
 		return
 	}
-	// A listed process may have started another one since. A signal for its group reaches that too.
+	// A listed process may have started another one since. A signal for its group reaches that too. It can fail only
+	// for a group that is empty by now, or for other users' processes, which signal has reported.
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for group := range d.lineage.groups {
-		_ = syscall.Kill(-group, syscall.SIGKILL) // it may be empty by now; signal has reported other users' processes
+		_ = syscall.Kill(-group, syscall.SIGKILL)
 	}
 }
 
@@ -205,8 +206,7 @@ func (d *descendants) killOnce() {
 func (d *descendants) signal(signals ...syscall.Signal) {
 	for _, p := range d.list() {
 		for _, signal := range signals {
-			err := syscall.Kill(p.id, signal)
-			if errors.Is(err, syscall.EPERM) && !p.isGroup() { // on macOS, a group of zombies gives that error too
+			if err := syscall.Kill(p.id, signal); errors.Is(err, syscall.EPERM) {
 				d.reportOnce(p.id, fmt.Sprintf(
 					"process %v belongs to another user and cannot be ended; waiting until it has ended by itself", p))
 			}
