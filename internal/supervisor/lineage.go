@@ -44,11 +44,11 @@ func descendantsOf(all []process, isRoot func(process) bool) (found []process) {
 // pipeline's. If a script has started the watchdog, an orphan could as well be the script's, and must be left alone.
 type lineage struct {
 	root      int
-	job       int            // the group that the watchdog leads and shares with the command, or 0
-	living    []process      // as of the last update
-	zombies   []process      // likewise
-	groups    map[int]bool   // that descendants have founded, and that had members then
-	strangers map[int]uint64 // the start times of the members of job that were no descendants then
+	job       int              // the group that the watchdog leads and shares with the command, or 0
+	living    []process        // as of the last update
+	zombies   map[process]bool // likewise
+	groups    map[int]bool     // that descendants have founded, and that had members then
+	strangers map[int]uint64   // the start times of the members of job that were no descendants then
 }
 
 // initProcess adopts the orphans.
@@ -97,14 +97,16 @@ func (l *lineage) update(all []process, hasMembers func(group int) bool) {
 	})
 	l.noteStrangers(all, found)
 
-	var living, zombies []process
+	var living []process
+	zombies, members := make(map[process]bool), make(map[int][]process)
 	for _, p := range found {
+		members[p.group] = append(members[p.group], p)
 		if p.group == p.id {
 			l.addGroup(p.group)
 		}
 		// A zombie does no work, and the init of a container may never reap it.
 		if p.isZombie {
-			zombies = append(zombies, p)
+			zombies[p] = true
 		} else {
 			living = append(living, p)
 		}
@@ -112,20 +114,19 @@ func (l *lineage) update(all []process, hasMembers func(group int) bool) {
 	for _, group := range slices.Sorted(maps.Keys(l.groups)) {
 		if !hasMembers(group) {
 			delete(l.groups, group) // its id can now be reused
-		} else if l.mayHaveMissed(group, found) {
+		} else if l.mayHaveMissed(members[group]) {
 			living = append(living, process{id: -group, group: group})
 		}
 	}
 	l.living, l.zombies = living, zombies
 }
 
-// mayHaveMissed reports whether a list shows no living member of a group that is not empty, although there may be one.
+// mayHaveMissed reports whether a group that is not empty may have a living member, although no listed one is alive.
 // Zombies explain why the group exists, but a new one may have started a child just before its exit.
-func (l *lineage) mayHaveMissed(group int, found []process) bool {
-	members := slices.DeleteFunc(slices.Clone(found), func(p process) bool { return p.group != group })
+func (l *lineage) mayHaveMissed(members []process) bool {
 	if slices.ContainsFunc(members, func(p process) bool { return !p.isZombie }) {
 		return false
 	}
-	isNew := func(zombie process) bool { return !slices.Contains(l.zombies, zombie) }
+	isNew := func(zombie process) bool { return !l.zombies[zombie] }
 	return len(members) == 0 || slices.ContainsFunc(members, isNew)
 }
