@@ -7,7 +7,8 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"time"
+
+	"lockd/internal/testing/proc"
 )
 
 func TestIsContinued(t *testing.T) {
@@ -34,16 +35,13 @@ func TestListOmitsAGroupOfZombies(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for {
+	proc.Eventually(t, proc.Patience, "the command is a zombie", func() bool {
 		all, err := listProcesses()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if slices.ContainsFunc(all, func(p process) bool { return p.id == cmd.Process.Pid && p.isZombie }) {
-			break
-		}
-		time.Sleep(time.Millisecond)
-	}
+		return slices.ContainsFunc(all, func(p process) bool { return p.id == cmd.Process.Pid && p.isZombie })
+	})
 	d := &descendants{lineage: newLineage(cmd.Process.Pid, 0, nil)}
 	d.lineage.addGroup(cmd.Process.Pid)
 	if left := d.list(); len(left) > 0 {
