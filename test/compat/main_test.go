@@ -23,6 +23,7 @@ var releases = []release{
 	{"v0.3.0", "6d720d9d"},
 	{"v0.4.0", "4bf36ca8"},
 	{"v0.5.0", "c00b39e9"},
+	{"v0.6.0", "59df49d5"},
 }
 
 // releasesSince returns the release with a name and all later ones.
