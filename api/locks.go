@@ -221,6 +221,15 @@ type Holder struct {
 	ExpiresInMillis int64             `json:"expires_in_ms"`   // 0 if not known
 	Slots           []int             `json:"slots,omitempty"` // as in Grant
 	Resources       []string          `json:"resources,omitempty"`
+	// HeardMillis is the time since the last sign of life of the lease's client, nil if it is not known.
+	HeardMillis *int64 `json:"heard_ms,omitzero"`
+	TTLMillis   int64  `json:"ttl_ms,omitzero"` // of the lease; 0 if not known
+}
+
+// IsSilent reports whether the holder is known to have sent nothing for longer than its own TTL. Only a minimum hold,
+// or an earlier and longer TTL, then keeps its lock. Such a holder is dead or cut off, and may still be working.
+func (h Holder) IsSilent() bool {
+	return h.HeardMillis != nil && h.TTLMillis > 0 && *h.HeardMillis > h.TTLMillis
 }
 
 // Waiter is a lease in the queue of a lock.

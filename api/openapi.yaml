@@ -2257,6 +2257,13 @@ components:
         metadata: {$ref: "#/components/schemas/Metadata"}
         expires_in_ms: {$ref: "#/components/schemas/MillisLeft"}
         heard_ms: {$ref: "#/components/schemas/MillisHeard"}
+        ttl_ms:
+          type: integer
+          format: int64
+          minimum: 1
+          description: |
+            The current TTL of the holder's lease; absent if unknown. If `heard_ms` is greater, the holder is dead or
+            cut off, and may still be working: only an earlier, longer TTL keeps its lock.
     Waiter:
       type: object
       required: [lease_id, owner, mode, permits, position, metadata]

@@ -271,6 +271,9 @@ func (a *jsonWriter) writeHolders(v *leasepb.LockView) {
 		a.writeMetadata(h.Metadata)
 		a.writeMillisIfKnown("expires_in_ms", h.ExpiresInMs)
 		a.writeLastSign(h.HeardMs)
+		if h.TtlMs > 0 {
+			a.writeInt64("ttl_ms", h.TtlMs)
+		}
 	})
 	a.writeInt64("holders_count", v.HoldersCount)
 	a.writeHoldersNext(v)

@@ -6630,7 +6630,7 @@ type Holder struct {
 	IsFenced      bool                   `protobuf:"varint,10,opt,name=is_fenced,json=isFenced,proto3" json:"is_fenced,omitempty"`           // the lease is from a backup and cannot be renewed (R26); known only in its home group
 	Slots         []int32                `protobuf:"varint,60,rep,packed,name=slots,proto3" json:"slots,omitempty"`                          // ascending; only if the holder has asked for slots
 	Resources     []string               `protobuf:"bytes,61,rep,name=resources,proto3" json:"resources,omitempty"`                          // the names of the slots, if the lock has a pool
-	TtlMs         int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; only in lists, and 0 if unknown
+	TtlMs         int64                  `protobuf:"varint,100,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`                   // of the lease; 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -111,11 +111,6 @@ func (l *shardLeader) fillPageTimes(now time.Duration, page *shardpb.Page) {
 	for _, v := range page.Locks {
 		l.fillLockTimes(now, v)
 		l.fillEndedTimes(v)
-		for _, h := range v.Holders {
-			if tm := l.timers.leaseTimers.find(lease.IDFromBytes(h.Lease)); tm != nil {
-				h.TtlMs = tm.fullDuration.Milliseconds()
-			}
-		}
 	}
 	for _, v := range page.Leases {
 		v.ExpiresInMs, v.HeardMs = l.leaseTimes(now, v.Lease)

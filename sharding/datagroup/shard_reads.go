@@ -184,6 +184,9 @@ func (l *shardLeader) leaseTimes(now time.Duration, raw []byte) (expiresInMillis
 func (l *shardLeader) fillLockTimes(now time.Duration, v *leasepb.LockView) {
 	for _, h := range v.Holders {
 		h.ExpiresInMs, h.HeardMs = l.leaseTimes(now, h.Lease)
+		if tm := l.timers.leaseTimers.find(lease.IDFromBytes(h.Lease)); tm != nil {
+			h.TtlMs = tm.fullDuration.Milliseconds()
+		}
 		h.IsFenced = l.isFenced(lease.IDFromBytes(h.Lease))
 	}
 	if tm := l.timers.lockDelayTimers.find(lockDelayID{lockName{v.Namespace, v.Lock}, v.LockDelayIndex}); v.InLockDelay && tm != nil {

@@ -81,6 +81,13 @@ func shownHolders(l *api.LockState) []api.Holder {
 func (c *call) readFatalSilences(ctx context.Context, holders []api.Holder) map[string]int64 {
 	silences := make(map[string]int64)
 	for _, h := range holders {
+		if h.IsSilent() {
+			silences[h.LeaseID] = *h.HeardMillis
+		}
+		if h.TTLMillis > 0 {
+			continue
+		}
+		// The lease has its home in another group, or the node is too old to return a holder's TTL.
 		var lease api.LeaseState
 		var ttl time.Duration
 		err := c.read(ctx, "/v1/leases/"+url.PathEscape(h.LeaseID), &lease)

@@ -391,7 +391,7 @@ func (p *lockProgram) describeField(name string, object map[string]any) (text st
 		return "", false // these count for the whole group or node
 	case name == "detail":
 		return "", false // programs use the code
-	case (name == "expires_in_ms" || name == "heard_ms") && isHolder && !isLeaseView:
+	case (name == "expires_in_ms" || name == "heard_ms" || name == "ttl_ms") && isHolder && !isLeaseView:
 		return "", false // only the home group knows when the lease of a holder was renewed
 	case strings.HasSuffix(name, "_ms") || strings.HasSuffix(name, "_at"):
 		return "some", true
