@@ -86,6 +86,9 @@ func (o *lockOptions) mode() client.Mode {
 	return client.ModeExclusive
 }
 
+// supersedes reports whether the call replaces an earlier one that waits.
+func (o *lockOptions) supersedes() bool { return o.latest || o.rank != 0 }
+
 // permitLimit returns how many permits the lock has, or 0 if it is no semaphore.
 func (o *lockOptions) permitLimit() int { return cmp.Or(len(o.pool), o.limit) }
 
@@ -139,7 +142,7 @@ func (o *lockOptions) check(names []string) error {
 		return err
 	}
 	switch {
-	case o.latest && o.anyOne:
+	case o.supersedes() && o.anyOne:
 		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
 	case o.latest && o.noWait:
 		return cli.Usagef("--latest takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
@@ -226,7 +229,7 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	if o.anyOne {
 		return o.lockAny(ctx, c, names, report)
 	}
-	if o.latest {
+	if o.supersedes() {
 		defer reportQueue(ctx, c, names[0], report)()
 	}
 	wants := make([]client.Want, len(names))
@@ -273,7 +276,7 @@ func (o *lockOptions) want(name string) client.Want {
 	case o.limit > 0:
 		want.Permits, want.Limit, want.Slots = o.permits, o.limit, true
 	}
-	want.Supersede = o.latest
+	want.Supersede = o.supersedes()
 	if o.rank != 0 {
 		want.Rank = new(uint64(o.rank))
 	}

@@ -46,7 +46,6 @@ func (o *lockOptions) checkRank(names []string) error {
 		return cli.Usagef("--rank excludes --held-exit 0, with which the newest job could succeed without its lock; " +
 			"a superseded lockd run exits with 0 anyway")
 	}
-	o.latest = true
 	return nil
 }
 
