@@ -104,9 +104,10 @@ groups:
           description: "Nobody has held {{ $labels.namespace }}/{{ $labels.lock }} for 25h."
           runbook_url: "{{ $externalURL }}/user/runbook.html#lockdjobnotrun"
 
-      # Choose a limit above the job's --hold, for which a crashed job keeps its lock, and below its --max-time.
+      # Choose a limit above the job's usual time and a few minutes below its --max-time. A job whose host has died
+      # keeps its lock for its --hold, and so can fire this alert too.
       - alert: LockdJobRunsTooLong
-        expr: lock:lockd_lock_hold_seconds:last{namespace="jobs", lock="nightly"} > 90 * 60
+        expr: lock:lockd_lock_hold_seconds:last{namespace="jobs", lock="nightly"} > 45 * 60
         for: 2m
         labels: {severity: ticket}
         annotations:

@@ -77,26 +77,26 @@ tests:
     interval: 2m
     input_series:
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="in-time",instance="n1",namespace="jobs",lock="nightly"}'
-        values: "4800+120x5 0x14"
+        values: "2100+120x5 0x14"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="in-time",instance="n1",namespace="jobs",lock="nightly"}'
         values: "1x20"
       # The job hangs through an election, and is stopped in minute 30.
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="hangs",instance="n1",namespace="jobs",lock="nightly"}'
-        values: "5300+120x3 stale"
+        values: "2600+120x3 stale"
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="hangs",instance="n2",namespace="jobs",lock="nightly"}'
-        values: "_x6 6020+120x8 0x5"
+        values: "_x6 3320+120x8 0x5"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="hangs",instance="n2",namespace="jobs",lock="nightly"}'
         values: "0x20"
       # Two leaders report the same hold.
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="move",instance="n1",namespace="jobs",lock="nightly"}'
-        values: "2900+120x3 stale"
+        values: "1400+120x3 stale"
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="move",instance="n2",namespace="jobs",lock="nightly"}'
-        values: "2900+120x20"
+        values: "1400+120x10 0x9"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="move",instance="n2",namespace="jobs",lock="nightly"}'
         values: "0x20"
       - {series: 'up{job="lockd",cluster="hangs-then-down",instance="n1"}', values: "1x3 0x16"}
       - series: 'lockd_lock_hold_seconds{job="lockd",cluster="hangs-then-down",instance="n1",namespace="jobs",lock="nightly"}'
-        values: "5300+120x3 stale"
+        values: "2600+120x3 stale"
       - series: 'lockd_lock_grants_total{job="lockd",cluster="hangs-then-down",instance="n1",namespace="jobs",lock="nightly"}'
         values: "1x3 stale"
     promql_expr_test:

@@ -137,6 +137,22 @@ func TestCronRecipe(t *testing.T) {
 	newRecipeHost(t).runOnTwoHosts(m[2])
 }
 
+func TestSecondLockRecipe(t *testing.T) {
+	job := blockTexts(t, 1, manual.Blocks(t, "docs/recipes.md", "A scheduled job that needs a second lock"))[0]
+	h := newRecipeHost(t)
+	h.runOnTwoHosts(job)
+	h.wantFree("db/shop")
+
+	h.run(cli.ExitOK, "lockd take jobs/nightly --reason retry --now")
+	h.node.Take("db/shop")
+	if output := h.run(1, strings.Replace(job, "-w 30m", "-w 100ms", 1)); !strings.Contains(output, "db/shop") {
+		t.Errorf("the host that waited in vain prints %q", output)
+	}
+	if output := h.run(1, job); !strings.Contains(output, "failed with status 1") {
+		t.Errorf("a late host prints %q", output)
+	}
+}
+
 func TestSystemdRecipe(t *testing.T) {
 	units := blockTexts(t, 2, manual.Blocks(t, "docs/recipes.md", "A systemd timer on one of several hosts"))
 	h := newRecipeHost(t)

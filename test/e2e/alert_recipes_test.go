@@ -116,7 +116,8 @@ func (l *alertLab) readRecipes() (leader string, jobs []string) {
 	}
 	// The recipes run in step, so with one lock the same recipe could win every time.
 	for i, job := range jobs {
-		jobs[i] = strings.ReplaceAll(job, "nightly", fmt.Sprint("nightly-", i))
+		jobs[i] = strings.NewReplacer("nightly", fmt.Sprint("nightly-", i), "reindex", fmt.Sprint("reindex-", i)).
+			Replace(job)
 	}
 	return leader, append(jobs,
 		`export LOCKD_LEASE=$(lockd acquire -w 30m --ttl 15m steps) && lockd keepalive && lockd release`,
@@ -149,7 +150,7 @@ var ruleDuration = regexp.MustCompile(`\b(\d+)([mhd])\b`)
 func (l *alertLab) startCompressedPrometheus() {
 	dir := l.t.TempDir()
 	limit := fmt.Sprint("> ", 5*compressedMinute.Seconds())
-	edits := strings.NewReplacer("> 300", limit, "> 90 * 60", limit,
+	edits := strings.NewReplacer("> 300", limit, "> 45 * 60", limit,
 		`namespace="services"`, `namespace="default"`, `namespace="jobs", lock="nightly"`, `lock="stuck"`)
 	minutes := map[string]int{"m": 1, "h": 60, "d": 24 * 60}
 	for _, name := range []string{"lockd.rules.yml", "lockd.locks.rules.yml"} {

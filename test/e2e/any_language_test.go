@@ -121,7 +121,7 @@ func holdExamples(t *testing.T) []example {
 		t.Fatalf("the section has %d examples, want Java, PHP and Ruby", len(blocks))
 	}
 	source := func(i int) string {
-		return replaceOnce(t, replaceOnce(t, blocks[i].Text(), "30s", "12s"), "jobs/nightly", "jobs/@NAME@")
+		return replaceOnce(t, replaceOnce(t, blocks[i].Text(), "30s", "12s"), "jobs/report", "jobs/@NAME@")
 	}
 	return []example{
 		{name: "java", command: "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC Nightly.java", lock: "jobs/$NAME",

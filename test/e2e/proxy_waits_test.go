@@ -84,7 +84,7 @@ func TestLongWaitsThroughNginx(t *testing.T) {
 	patientLoop := replacePattern(t, loop, `tries=12`, "tries=1000")
 	withLock := replacePattern(t, manual.Read(t, "deploy/with-lock"), `"\$request" \$\(\(.*`, `"$request" 0.7`)
 	withFields := func(fields string) string { return replacePattern(t, patientLoop, `"ttl"`, fields+`,"ttl"`) }
-	multilock := withFields(`"locks":[{"namespace":"a","lock":"free"},{"namespace":"jobs","lock":"nightly"}]`)
+	multilock := withFields(`"locks":[{"namespace":"a","lock":"free"},{"namespace":"jobs","lock":"reindex"}]`)
 
 	for name, tt := range map[string]struct {
 		script string
@@ -105,7 +105,7 @@ func TestLongWaitsThroughNginx(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			waiter := startWaitingScript(t, url, strings.ReplaceAll(tt.script, "nightly", name), lock, "true")
+			waiter := startWaitingScript(t, url, strings.ReplaceAll(tt.script, "reindex", name), lock, "true")
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			// A multi-lock lets others pass until its patience has grown.
@@ -142,14 +142,14 @@ func TestLongWaitsThroughNginx(t *testing.T) {
 	t.Run("giving up", func(t *testing.T) {
 		t.Parallel()
 		c := proxied{url: n.URL}.client(t)
-		if _, err := c.Lock(t.Context(), lockclient.Exclusive("jobs/nightly")); err != nil {
+		if _, err := c.Lock(t.Context(), lockclient.Exclusive("jobs/reindex")); err != nil {
 			t.Fatal(err)
 		}
 		waiter := startWaitingScript(t, url, replacePattern(t, loop, `tries=12`, "tries=2"))
 		proc.Eventually(t, proc.Patience, "the waiter gives up", waiter.hasExited)
 		// Without the cancellation, the request would stay queued for its grace period.
 		var state lockclient.State
-		if err := c.Do(t.Context(), lockclient.Request{Path: lockPath("jobs", "nightly")}, &state); err != nil {
+		if err := c.Do(t.Context(), lockclient.Request{Path: lockPath("jobs", "reindex")}, &state); err != nil {
 			t.Fatal(err)
 		}
 		if waiter.err == nil || state.QueueLength != 0 {

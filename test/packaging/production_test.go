@@ -133,8 +133,8 @@ func (s *site) scheduleJob(t *testing.T) {
 	s.cronJob = b[1].Text()
 	for _, host := range []*container{s.host1, s.host2} {
 		s.n1.copyTo(host, "lockd-client", "/root")
-		if output := host.enter(b[0]); output != "this host has the lock" {
-			t.Errorf("the trial prints %q", output)
+		if output := host.enter(b[0]); !strings.HasPrefix(output, "jobs/nightly: free") {
+			t.Errorf("the check prints %q", output)
 		}
 		host.run("sh", "-c", `printf '#!/bin/sh\necho reported\n' >/usr/local/bin/report; chmod +x /usr/local/bin/report`)
 	}

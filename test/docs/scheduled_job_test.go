@@ -1,0 +1,104 @@
+package docs
+
+import (
+	"path"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/internal/testing/manual"
+)
+
+// jobNames matches the locks of the manual's scheduled jobs.
+const jobNames = `(jobs/nightly|reports/daily|cron/invoices)\b`
+
+var (
+	// jobAcquire matches the rest of a line that acquires a job's lock with a command or a library.
+	jobAcquire = regexp.MustCompile(`(lockd\W+(run|hold|acquire)\b|with-lock |\.(lock|mutex|request|acquire|lead)\(|` +
+		`\.(Try)?Lock(With)?\()[^\x60\n]*` + jobNames + `[^\x60\n]*`)
+	holdOption = regexp.MustCompile(`--(min-)?hold\b|\bhold=|\bholdMs:|\bHold:`)
+	jobURL     = regexp.MustCompile(`(?i)locks/nightly\b|"lock": ?"nightly"`)
+)
+
+// acquiresWithoutHold returns the examples in a text that acquire a scheduled job's lock without a hold.
+func acquiresWithoutHold(text string) (examples []string) {
+	for _, call := range jobAcquire.FindAllString(strings.ReplaceAll(text, "\\\n", " "), -1) {
+		if !holdOption.MatchString(call) {
+			examples = append(examples, call)
+		}
+	}
+	for _, block := range manual.Parse("", text) {
+		script := block.Text()
+		if jobURL.MatchString(script) && strings.Contains(script, "acquire") && !strings.Contains(script, "lock_delay") {
+			examples = append(examples, script)
+		}
+	}
+	return examples
+}
+
+func TestAcquiresWithoutHold(t *testing.T) {
+	for text, want := range map[string]int{
+		"lockd run -w 10s \\\n jobs/nightly -- true":               1,
+		"`with-lock jobs/nightly ./report` has no `--hold`":        1,
+		`["lockd", "hold", "jobs/nightly"]`:                        1,
+		`client.lock("reports/daily")`:                             1,
+		`c.Lock(ctx, client.Exclusive("cron/invoices"))`:           1,
+		"```sh\nL=$API/jobs/locks/nightly\ncurl $L/acquire\n```\n": 1,
+		"lockd run --hold 1h jobs/nightly -- true":                 0,
+		"`lockd run` and `lockd history jobs/nightly`":             0,
+		`client.lock("reports/daily", hold=3600)`:                  0,
+	} {
+		if got := acquiresWithoutHold(text); len(got) != want {
+			t.Errorf("%q: found %q, want %d", text, got, want)
+		}
+	}
+}
+
+// readUsersExamples returns the texts from which users copy, by path.
+func readUsersExamples(t *testing.T) map[string]string {
+	texts := make(map[string]string)
+	for name, text := range readRepository(t).files {
+		if name == "README.md" || path.Dir(name) == "docs" {
+			texts[name] = text
+		}
+	}
+	return texts
+}
+
+// A reader who tries such an example on a real cluster records a run of the job, which clears its alerts, or keeps the
+// real run out. One who schedules it runs the job on every host.
+func TestOnlyTheScheduledJobUsesItsLock(t *testing.T) {
+	for name, text := range readUsersExamples(t) {
+		for _, example := range acquiresWithoutHold(text) {
+			t.Errorf("%s: this needs a hold, or another lock: %s", name, example)
+		}
+	}
+}
+
+// durationFlag returns the value of a flag, or 0 if it is not given.
+func durationFlag(t *testing.T, flags, name string) time.Duration {
+	t.Helper()
+	m := regexp.MustCompile(name + `[ =](\d\S*)`).FindStringSubmatch(flags)
+	if m == nil {
+		return 0
+	}
+	value, err := time.ParseDuration(m[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+// After its hold, only the TTL carries a job through an outage, and the default is too short for that.
+func TestExamplesThatOutlastTheirHoldHaveATTL(t *testing.T) {
+	for name, text := range readUsersExamples(t) {
+		for _, m := range runFlags.FindAllStringSubmatch(strings.ReplaceAll(text, "\\\n", " "), -1) {
+			flags := m[1]
+			hold := durationFlag(t, flags, "--hold")
+			if hold > 0 && durationFlag(t, flags, "--max-time") > hold && durationFlag(t, flags, "--ttl") == 0 {
+				t.Errorf("%s: lockd run%s needs --ttl", name, flags)
+			}
+		}
+	}
+}
