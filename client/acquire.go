@@ -47,8 +47,8 @@ type acquisition struct {
 	client     *Client
 	callerCtx  context.Context // of the call; the Lock's context is derived from it
 	generation *generation
-	workDone   <-chan struct{} // see Lock
-	options    Options         // with the client's defaults
+	work       *lockWork // see Lock
+	options    Options   // with the client's defaults
 	wants      []Want
 	names      []api.LockName
 	anyOrder   []int // for AnyOf: the indexes of names, in the order of all its requests
@@ -109,9 +109,9 @@ type acquireAnswer struct {
 
 // acquire takes locks for Lock and TryLock. The options have the client's defaults.
 func (c *Client) acquire(
-	ctx context.Context, g *generation, o Options, wants []Want, workDone <-chan struct{},
+	ctx context.Context, g *generation, o Options, wants []Want, work *lockWork,
 ) (*Lock, error) {
-	a := acquisition{client: c, callerCtx: ctx, generation: g, workDone: workDone, options: o, wants: wants}
+	a := acquisition{client: c, callerCtx: ctx, generation: g, work: work, options: o, wants: wants}
 	if err := a.expandAnyOf(); err != nil {
 		return nil, err
 	}
@@ -434,7 +434,7 @@ func (a *acquisition) explain(reason error) error {
 // newLock returns the granted Lock, or nil if the answer came too late to rely on it.
 func (a *acquisition) newLock(grant *api.Grant, sentAt, now time.Duration, isBatched bool) *Lock {
 	l := &Lock{
-		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: a.options.TTL, workDone: a.workDone,
+		client: a.client, names: a.grantedNames(grant), lease: grant.Lease, ttl: a.options.TTL, work: a.work,
 		isBatched: isBatched,
 	}
 	l.setValidity(now, sentAt, grant.Validity)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// ErrClosed is returned by the calls of Lock, Lead and Watch that Close has cancelled. Errors wrap it.
+// ErrClosed is returned by the calls of Lock, Lead, RunJob and Watch that Close has cancelled. Errors wrap it.
 var ErrClosed = errors.New("lockd: the client was closed")
 
 // generation stands for the calls that begin between two calls of Close.
@@ -43,9 +43,15 @@ func (g *generation) err(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Close cancels the running calls of Lock, Lead and Watch, which return ErrClosed, and releases all locks that are
-// still held. It cancels their contexts first, and gives the functions of Lead up to the TTL to return, so that the
-// next leader does not start beside them. It cannot wait for the work under other locks.
+// lockWork is a function that the client itself runs under a lock.
+type lockWork struct {
+	done       chan struct{} // closed when the function has returned
+	unfinished UnlockOptions // for the release by Close, if the function does not return in time
+}
+
+// Close cancels the running calls of Lock, Lead, RunJob and Watch, which return ErrClosed, and releases all locks that
+// are still held. It cancels their contexts first, and gives the functions of Lead and RunJob up to the TTL to return,
+// so that the next holder does not start beside them. It cannot wait for the work under other locks.
 //
 // Close also waits until cancelled calls are withdrawn from the cluster. A program that exits right after a cancelled
 // Lock should call Close: otherwise the lock may still be granted, and stays closed until its TTL is over. The Client
@@ -60,7 +66,7 @@ func (c *Client) Close() error {
 	errs := make([]error, len(held))
 	var releases sync.WaitGroup
 	for i, l := range held {
-		releases.Go(func() { errs[i] = l.Unlock() }) // concurrent calls share batches and connections
+		releases.Go(func() { errs[i] = l.unlockAtClose() }) // concurrent calls share batches and connections
 	}
 	releases.Wait()
 	c.cleanups.Wait()
@@ -72,19 +78,26 @@ func (c *Client) Close() error {
 	return errors.Join(errs...)
 }
 
-// stopWork cancels the contexts of locks, and waits for the functions of Lead. The wait is bounded, because one of
-// them may be the caller.
+func (l *Lock) unlockAtClose() error {
+	if l.work == nil {
+		return l.Unlock()
+	}
+	return l.UnlockWith(context.Background(), l.work.unfinished)
+}
+
+// stopWork cancels the contexts of locks, and waits for the functions of Lead and RunJob. The wait is bounded, because
+// one of them may be the caller.
 func (c *Client) stopWork(locks []*Lock) {
 	for _, l := range locks {
 		l.cancel(nil)
 	}
 	began := c.clock()
 	for _, l := range locks {
-		if l.workDone == nil {
+		if l.work == nil {
 			continue
 		}
 		select {
-		case <-l.workDone:
+		case <-l.work.done:
 		case <-time.After(began + l.ttl - c.clock()):
 		}
 	}

@@ -88,9 +88,9 @@ func candidateMetadata(own map[string]string) map[string]string {
 func (c *Client) leadOnce(
 	ctx context.Context, g *generation, o Options, name string, lead func(ctx context.Context, token uint64) error,
 ) error {
-	workDone := make(chan struct{})
-	defer close(workDone)
-	l, err := c.acquire(ctx, g, o, []Want{Exclusive(name)}, workDone)
+	work := &lockWork{done: make(chan struct{})}
+	defer close(work.done)
+	l, err := c.acquire(ctx, g, o, []Want{Exclusive(name)}, work)
 	if isForcedEnd(err) {
 		return nil // a candidate stays one, as it does when the leadership is taken away
 	}

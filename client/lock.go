@@ -32,8 +32,7 @@ type Lock struct {
 	scope  lockScope // the parent of ctx
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	// workDone is closed when the function of Lead has returned. It is nil for other locks.
-	workDone <-chan struct{}
+	work   *lockWork // nil unless the lock belongs to Lead or RunJob
 
 	// isLeaseShared is set once Lease was called. Other code may then have acquired locks with the lease.
 	isLeaseShared atomic.Bool

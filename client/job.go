@@ -1,0 +1,160 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"lockd/api"
+	"lockd/internal/scheduled"
+)
+
+// ErrJobBlocked is returned by RunJob if the job did not run, and no other run can be relied on either: a failed run
+// keeps the lock closed, the end of the last run cannot be read, or the holder has been silent for longer than its TTL.
+// Errors wrap it, and say which. They do not match ErrHeld.
+var ErrJobBlocked = errors.New("lockd: the job is blocked")
+
+// JobOptions are for RunJob. Hold, TTL, Owner and Metadata replace the fields of the Client, unless they are zero.
+type JobOptions struct {
+	// Hold is for how long after its start no host repeats the job. It is required, here or in the Client.
+	Hold     time.Duration
+	TTL      time.Duration
+	Owner    string
+	Metadata map[string]string // an empty map that is not nil sends none
+	// MaxOutage is for how long the call waits for the cluster, at the start and again at the release. The default is
+	// half of Hold, up to 5 minutes, and the minimum is 10 seconds. Keep it well below Hold, or a late grant can repeat
+	// the job that another host has run.
+	MaxOutage time.Duration
+	// Retryable gives up the rest of Hold if the job returns an error or panics, so that any host may repeat it. It has
+	// no effect after a cancellation or the loss of the lock.
+	Retryable bool
+}
+
+// RunJob runs job under the exclusive lock name, so that it runs once even if every host starts it at about the same
+// time. It waits for the cluster during an outage, but never for a holder. The context of job is that of the lock, and
+// token is the fencing token. The results are:
+//
+//	true, nil   the job has succeeded; a release that no node confirms is only a warning
+//	true, err   the job returned err, was cancelled by ctx or Close, or has lost its lock (ErrLost)
+//	false, nil  another run has the lock, or has succeeded
+//	false, err  the job did not run for another reason, such as an outage or ErrJobBlocked
+//
+// The lock's history records a success only in the first case. It shows the type of the job's error, but never its
+// text, which can contain secrets. A panic is recorded as a failure, and then continues.
+func (c *Client) RunJob(
+	ctx context.Context, o JobOptions, name string, job func(ctx context.Context, token uint64) error,
+) (ran bool, err error) {
+	options := c.withDefaults(Options{Owner: o.Owner, Metadata: o.Metadata, TTL: o.TTL, Hold: o.Hold, MaxWait: noWait})
+	lockName, err := ParseName(name)
+	switch {
+	case err != nil:
+		return false, err
+	case job == nil:
+		return false, fmt.Errorf("lockd: job %s: the function is nil", name)
+	case options.Hold <= 0:
+		return false, fmt.Errorf("lockd: job %s: set a positive Hold, or a host that starts late repeats the job", name)
+	case o.MaxOutage < 0:
+		return false, fmt.Errorf("lockd: job %s: a MaxOutage of %v is less than 0", name, o.MaxOutage)
+	}
+	options.MaxOutage = max(cmp.Or(o.MaxOutage, scheduled.MaxOutage(options.Hold)), noAnswerTimeout)
+
+	r := jobRun{client: c, generation: c.generation.Load(), maxOutage: options.MaxOutage, isRetryable: o.Retryable}
+	work := &lockWork{done: make(chan struct{}), unfinished: jobFailure(reasonCancelled)}
+	defer close(work.done)
+	r.lock, err = c.acquire(ctx, r.generation, options, []Want{Exclusive(name)}, work)
+	if refusal, isRefused := errors.AsType[*Error](err); isRefused && errors.Is(refusal, ErrHeld) {
+		return false, r.judgeRefusal(ctx, lockName, refusal)
+	}
+	if err != nil {
+		return false, err
+	}
+	return true, r.run(ctx, job)
+}
+
+const reasonCancelled = "the job was cancelled"
+
+func jobFailure(reason string) UnlockOptions {
+	return UnlockOptions{ExitStatus: new(1), Reason: reason}
+}
+
+// jobRun is one call of RunJob.
+type jobRun struct {
+	client      *Client
+	generation  *generation
+	maxOutage   time.Duration
+	isRetryable bool
+	lock        *Lock // nil if it was refused
+}
+
+// judgeRefusal returns nil if another run stands for this one.
+func (r *jobRun) judgeRefusal(ctx context.Context, name api.LockName, refusal *Error) error {
+	readCtx, cancel := r.generation.bind(ctx)
+	defer cancel()
+	lock := scheduled.Lock{Name: name, Holders: refusal.Holders, ClosedForMillis: refusal.ClosedForMillis}
+	finding := scheduled.Judge(readCtx, lock, r.client.readHolds)
+	if finding.Verdict == scheduled.Busy || finding.Verdict == scheduled.Done {
+		return nil
+	}
+	if finding.Verdict == scheduled.Unknown && readCtx.Err() != nil {
+		return r.generation.err(ctx)
+	}
+	return fmt.Errorf("%w: %s", ErrJobBlocked, finding.Describe(time.Duration.String))
+}
+
+// readHolds is a scheduled.HistoryReader.
+func (c *Client) readHolds(ctx context.Context, name api.LockName) ([]api.Hold, error) {
+	var history api.LockHistory
+	err := c.Do(ctx, Request{Lock: name, Path: "/history"}, &history)
+	if codeOf(err) == "not_found" { // an older node lacks the route
+		return nil, nil
+	}
+	return history.Holds, err
+}
+
+// run calls job, and releases the lock however that ends. It does not recover, so a panic keeps its stack.
+func (r *jobRun) run(ctx context.Context, job func(context.Context, uint64) error) (err error) {
+	end := jobFailure("the job panicked, or ended its goroutine")
+	defer func() { err = r.finish(ctx, end, err) }()
+	if err := job(r.lock.Context(), r.lock.Token()); err != nil {
+		end = jobFailure(fmt.Sprintf("%T", err))
+		return err
+	}
+	end = UnlockOptions{ExitStatus: new(0)}
+	return nil
+}
+
+// finish releases the lock, and returns the error of RunJob. A loss or a cancellation replaces the job's own end,
+// because a job that is told to stop may well return nil with its work half done.
+func (r *jobRun) finish(ctx context.Context, end UnlockOptions, jobErr error) error {
+	interruption := r.generation.err(ctx)
+	switch {
+	case r.lock.Remaining() <= 0 && interruption == nil:
+		end = jobFailure("the lock was lost")
+		interruption = ErrLost
+	case interruption != nil || r.lock.Context().Err() != nil:
+		end = jobFailure(reasonCancelled)
+		interruption = cmp.Or(interruption, context.Cause(r.lock.Context()))
+	default:
+		end.EndHold = r.isRetryable && *end.ExitStatus != 0
+	}
+	end.MaxOutage = r.maxOutage
+	patience, cancel := r.generation.bind(ctx)
+	defer cancel()
+	if err := r.lock.UnlockWith(patience, end); errors.Is(err, ErrLost) {
+		interruption = joinDistinct(err, interruption)
+	} else if err != nil {
+		r.client.warn(strings.TrimPrefix(err.Error(), "lockd: "))
+	}
+	return joinDistinct(jobErr, interruption)
+}
+
+// joinDistinct is errors.Join, but returns one of the errors unchanged if the other adds nothing.
+func joinDistinct(first, second error) error {
+	if first == nil || second == nil || errors.Is(first, second) {
+		return cmp.Or(first, second)
+	}
+	return errors.Join(first, second)
+}

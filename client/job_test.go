@@ -1,0 +1,131 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"lockd/api"
+)
+
+func TestRunJobReportsHowItEnded(t *testing.T) {
+	errOwn := errors.New("password=hunter2")
+	type run struct {
+		ctx    context.Context
+		cancel func()
+		client *Client
+	}
+	for name, test := range map[string]struct {
+		job       func(run) error
+		err       error
+		panicked  any
+		reason    string // "" for a success
+		keepsHold bool
+	}{
+		"success": {job: func(run) error { return nil }, keepsHold: true},
+		"error":   {job: func(run) error { return errOwn }, err: errOwn, reason: "*errors.errorString"},
+		"panic":   {job: func(run) error { panic(errOwn) }, panicked: errOwn, reason: "panicked"},
+		"Goexit":  {job: func(run) error { runtime.Goexit(); return nil }, reason: "ended its goroutine"},
+		"nil after a cancellation": {
+			job: func(r run) error { r.cancel(); return nil },
+			err: context.Canceled, reason: "cancelled", keepsHold: true,
+		},
+		"panic after a cancellation": {
+			job:      func(r run) error { r.cancel(); panic(errOwn) },
+			panicked: errOwn, reason: "cancelled", keepsHold: true,
+		},
+		"stops for Close": {
+			job: func(r run) error { go r.client.Close(); <-r.ctx.Done(); return r.ctx.Err() },
+			err: ErrClosed, reason: "cancelled", keepsHold: true,
+		},
+		"outlasts Close": {
+			job: func(r run) error { return r.client.Close() },
+			err: ErrClosed, reason: "cancelled", keepsHold: true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+				f.answer = func(*fakeRequest) any { return grantFor(time.Hour) }
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				ended := make(chan any)
+				go func() {
+					defer func() { ended <- recover() }()
+					job := func(ctx context.Context, _ uint64) error { return test.job(run{ctx, cancel, c}) }
+					ran, err := c.RunJob(ctx, JobOptions{Hold: time.Hour, Retryable: true}, "jobs/a", job)
+					if !ran || !errors.Is(err, test.err) {
+						t.Errorf("got %v, %v; want true, %v", ran, err, test.err)
+					}
+				}()
+				if got := <-ended; got != test.panicked {
+					t.Errorf("the panic is %v, want %v", got, test.panicked)
+				}
+				releases := f.sent("release")
+				if len(releases) != 1 {
+					t.Fatalf("%d releases, want 1", len(releases))
+				}
+				body := releases[0].body
+				var got report
+				if err := json.Unmarshal([]byte(body), &got); err != nil || !got.isSet() {
+					t.Fatalf("the release %s has no report: %v", body, err)
+				}
+				if got.isSuccess() != (test.reason == "") || !strings.Contains(got.Reason, test.reason) {
+					t.Errorf("the release is %s, want the reason %q", body, test.reason)
+				}
+				if strings.Contains(body, "hunter2") || strings.Contains(body, "lock_delay") != test.keepsHold {
+					t.Errorf("the release is %s, want no secret, and a lock-delay: %v", body, test.keepsHold)
+				}
+			})
+		})
+	}
+}
+
+func mustNotRun(t *testing.T) func(context.Context, uint64) error {
+	return func(context.Context, uint64) error {
+		t.Error("the job ran")
+		return nil
+	}
+}
+
+func TestRunJobRefusesBadArguments(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		for want, o := range map[string]JobOptions{
+			"positive Hold": {}, "Hold of 25h": {Hold: 25 * time.Hour}, "MaxOutage": {Hold: time.Hour, MaxOutage: -1},
+		} {
+			ran, err := c.RunJob(t.Context(), o, "jobs/a", mustNotRun(t))
+			if ran || err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%+v: got %v, %v; want an error with %q", o, ran, err, want)
+			}
+		}
+		if ran, err := c.RunJob(t.Context(), JobOptions{Hold: time.Hour}, "jobs/a", nil); ran || err == nil {
+			t.Errorf("without a function: got %v, %v", ran, err)
+		}
+		if sent := f.all(); len(sent) > 0 {
+			t.Errorf("%d requests were sent", len(sent))
+		}
+	})
+}
+
+func TestRunJobStopsWaitingAtClose(t *testing.T) {
+	for _, route := range []string{"acquire", "history"} {
+		inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+			f.answer = func(r *fakeRequest) any {
+				if r.isFor(route) {
+					return hang()
+				}
+				return &api.Problem{Status: http.StatusConflict, Code: api.LockHeld, ClosedForMillis: 60_000}
+			}
+			c.Hold = time.Hour
+			time.AfterFunc(time.Second, func() { c.Close() })
+			ran, err := c.RunJob(t.Context(), JobOptions{}, "jobs/a", mustNotRun(t))
+			if ran || !errors.Is(err, ErrClosed) {
+				t.Errorf("%s: got %v, %v; want ErrClosed", route, ran, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,117 @@
+// Package scheduled has the rules that lockd run and the Go client share for a job that several hosts start at about
+// the same time.
+//
+// Such a job is refused on most hosts, which is normal. But a job that is started again after its failure, or after its
+// host has died, is refused in the same way, and must not pass for a success. Judge tells them apart.
+//
+// Package client imports this one, so it may use only the standard library and package api.
+package scheduled
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"lockd/api"
+)
+
+const (
+	// ReadTimeout bounds the time by which the reads that explain a refusal delay it. It outlasts an election.
+	ReadTimeout = 10 * time.Second
+	// longestOutage bounds how late an outage can make a job.
+	longestOutage = 5 * time.Minute
+)
+
+// MaxOutage returns for how long a job waits for the cluster. Half the hold leaves the other half for hosts that start
+// late, so that even a grant at the end of the wait falls into the hold of a run on another host.
+func MaxOutage(hold time.Duration) time.Duration { return min(hold/2, longestOutage) }
+
+// Verdict says what is known of the run that keeps a job from its lock.
+type Verdict int
+
+// The verdicts, from the most harmless to the most serious.
+const (
+	Busy    Verdict = iota // the lock is held, reserved or closed, and nothing suggests a failure
+	Done                   // the last run has released the lock, with the status 0 or with none
+	Unknown                // the lock is closed, and its history cannot be read
+	Failed                 // a run that went wrong keeps the lock closed
+	Silent                 // the exclusive holder has not renewed its lease for longer than its TTL
+)
+
+// Lock is what a refusal or a read shows of a lock.
+type Lock struct {
+	Name            api.LockName
+	Holders         []api.Holder
+	ClosedForMillis int64
+}
+
+// HistoryReader returns the holds of a lock, newest first. It returns none if the cluster keeps no history.
+type HistoryReader func(context.Context, api.LockName) ([]api.Hold, error)
+
+// Finding is a verdict with its evidence.
+type Finding struct {
+	Verdict Verdict
+
+	name      api.LockName
+	holder    api.Holder // for Silent
+	closedFor time.Duration
+	opensAt   time.Time
+	last      api.Hold // for Done and Failed
+	readErr   error    // for Unknown
+}
+
+// Judge finds out why a job did not get a lock. It reads the history only if the lock is closed and has no holder.
+func Judge(ctx context.Context, l Lock, readHistory HistoryReader) Finding {
+	for _, h := range l.Holders {
+		if h.Mode == api.Exclusive && h.IsSilent() {
+			return Finding{Verdict: Silent, name: l.Name, holder: h}
+		}
+	}
+	if len(l.Holders) > 0 || l.ClosedForMillis <= 0 {
+		return Finding{Verdict: Busy, name: l.Name}
+	}
+	f := Finding{name: l.Name, closedFor: millis(l.ClosedForMillis)}
+	f.opensAt = time.Now().Add(f.closedFor)
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	defer cancel()
+	switch holds, err := readHistory(ctx, l.Name); {
+	case err != nil:
+		f.Verdict, f.readErr = Unknown, err
+	case len(holds) == 0:
+		f.Verdict = Busy
+	case wentWrong(&holds[0]):
+		f.Verdict, f.last = Failed, holds[0]
+	default:
+		f.Verdict, f.last = Done, holds[0]
+	}
+	return f
+}
+
+// wentWrong reports whether a hold is known to have failed. A release without a status has not.
+func wentWrong(h *api.Hold) bool {
+	return h.End != api.HoldReleased || h.ExitStatus != nil && !h.Succeeded()
+}
+
+// Describe explains the finding, with durations in the caller's format. It contains users' text.
+func (f Finding) Describe(format func(time.Duration) string) string {
+	name := f.name.Namespace + "/" + f.name.Lock
+	opening := fmt.Sprintf("%s opens at %s, in %s", name, localTime(f.opensAt), format(f.closedFor))
+	switch h := &f.holder; f.Verdict {
+	case Silent:
+		return fmt.Sprintf("%s is held by %q, which has been silent for %s, with a TTL of %s: "+
+			"it is dead or cut off, and may still be working",
+			name, cmp.Or(h.Owner, h.LeaseID), format(millis(*h.HeardMillis)), format(millis(h.TTLMillis)))
+	case Unknown:
+		return fmt.Sprintf("%s; cannot read how its last run ended: %v", opening, f.readErr)
+	case Done, Failed:
+		return fmt.Sprintf("%q ran at %s for %s (%s); %s",
+			f.last.Owner, localTime(f.last.AcquiredAt.Time), format(f.last.Duration()), f.last.DescribeEnd(), opening)
+	default:
+		return name + " is not free"
+	}
+}
+
+func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+func localTime(t time.Time) string { return t.Local().Format(time.DateTime) }
