@@ -92,7 +92,7 @@ async def main():
 func TestAsyncioRefusesOldModule(t *testing.T) {
 	t.Parallel()
 	p := startAsyncioNode(t).start(t, `
-del lockd._report_members
+del lockd._RefusalCheck
 lockd.__file__ = "lib/lockd.py"
 try:
     import lockd_asyncio

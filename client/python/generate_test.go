@@ -27,8 +27,8 @@ var moduleOrder = []string{
 	"environment", "addresses", "hints", "cluster", "credentials", "tls",
 	"clock", "threads", "loop", "runtime", "gates", "engine", "job",
 	"messages", "responses", "retry", "call", "state",
-	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "keepers", "renewer", "grant",
-	"request", "connections", "process",
+	"want", "wait", "wait_plan", "acquisition", "withdrawal", "release", "unlock", "keepers", "renewer", "grant",
+	"scheduled", "request", "connections", "process",
 }
 
 var (

@@ -62,7 +62,7 @@ import uuid
 import weakref
 from typing import Any, Callable, Generator, Iterator, Mapping, NamedTuple, Sequence
 
-__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
+__all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.7.0.dev0"
 
 
@@ -78,6 +78,7 @@ _END_TOLERANCE = 0.25  # how much later than its wait a call may end, so that it
 _HEDGE_DELAY = 1  # how long a node may be silent before another one gets the request too: about one election
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
+_MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected
@@ -140,6 +141,7 @@ class LockdError(Exception):
         self.holders = problem.get("holders", [])
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
+        self._closed_for = problem.get("closed_for_ms", 0) / 1000
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -179,12 +181,24 @@ class Superseded(LockdError):
         self.superseded_by = (problem or {}).get("superseded_by", {})
 
 
+class JobBlocked(LockdError):
+    """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
+
+    The last run has failed and its hold is not over, or the holder is silent, or the history cannot be read.
+    """
+
+
 class ClientClosed(LockdError):
     """The client was closed before the call, or while it waited."""
 
 
 class _Cancelled(LockdError):
     """The caller has left the wait."""
+
+
+def _refusal_in_doubt(refusal: LockHeld) -> LockdError:
+    text = "a response may have been lost, so the holder may be this call: %s" % refusal
+    return LockdError(text, {"code": "outcome_unknown"})
 
 
 def _with_failures(error: LockdError, failures: "dict[_Node, LockdError]") -> LockdError:
@@ -406,6 +420,46 @@ class Client:
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
+    def run_job(
+        self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
+        max_outage: "float | None" = None, ttl: "float | None" = None, owner: "str | None" = None,
+        metadata: "Mapping[str, str] | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
+    ) -> bool:
+        """Call function with the Lock, as a scheduled job that several hosts start and one of them runs.
+
+        Return True if it has run here, and False if another run has the lock or has succeeded. Anything else
+        raises: the function's own exception, LockLost, JobBlocked, or LockdError after an outage. A release
+        that no node confirms is only logged.
+
+        hold       is for how many seconds after its start no other run begins.
+        retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
+        max_outage is how long to wait for the cluster, at the start and again at the release. The default is
+                   half the hold, from 10 seconds to 5 minutes. The call never waits for a holder.
+
+        The history gets the status 0 if function returns while the lock is held, unless it has reported a failure
+        itself. After an exception it gets 1 and the exception's type. The other arguments are those of lock.
+        """
+        _refuse_lazy_function(function)
+        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
+        try:
+            lock = Lock._take(self, want, on_lost, True)
+        except LockHeld as refusal:
+            outcomes = queue.SimpleQueue()
+            with self._running(_RefusalCheck(self, want, refusal, outcomes.put)):
+                self._await(outcomes)
+            return False
+        with lock:
+            has_returned = False
+            try:
+                result = function(lock)
+                has_returned = True
+                _refuse_lazy_result(function, result)
+                _record_return(lock._grant)
+            except BaseException as error:
+                _record_failure(lock._grant, error, retryable and not has_returned)
+                raise
+        return True
+
     def state(self, name: str) -> "dict[str, Any]":
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
 
@@ -482,6 +536,8 @@ class Client:
             for job in list(self._waits):
                 job.close()
             grants = list(self._held)
+            for grant in [*grants, *self._releasing]:
+                grant.end_patience()
             for grant in grants:
                 grant._lose("the client was closed")
             idle = [grant for grant in grants if not grant._block_thread or not grant._is_in_use()]
@@ -508,6 +564,7 @@ class Client:
         """Release grants that are no longer renewed. If the cluster does not respond, their leases expire."""
         outcomes, unconfirmed = queue.SimpleQueue(), []
         for grant in grants:
+            grant.end_patience()
             grant._send_release(timeout, lambda error, grant=grant: outcomes.put((grant, error)))
         for _ in grants:
             grant, error = self._await(outcomes)
@@ -1092,10 +1149,16 @@ def _next_operation(frame: Any) -> str:
 
 def _refuse_lazy_function(fn: Callable) -> None:
     """Raise TypeError unless a call of fn runs its code, which is what the lock has to cover."""
+    _refuse_generator_function(fn)
+    if inspect.iscoroutinefunction(fn):
+        raise _lazy_error(fn)
+
+
+def _refuse_generator_function(fn: Callable) -> None:
     if not callable(fn):
         raise TypeError("lockd needs a function, not %s" % type(fn).__name__)
     inner = inspect.unwrap(fn)  # contextlib.contextmanager hides a generator function
-    if inspect.iscoroutinefunction(fn) or inspect.isasyncgenfunction(inner) or inspect.isgeneratorfunction(inner):
+    if inspect.isasyncgenfunction(inner) or inspect.isgeneratorfunction(inner):
         raise _lazy_error(fn)
 
 
@@ -2064,11 +2127,14 @@ class _Call(_Job):
     def send_in_turn(self) -> None:
         self.take_turn(self.message.namespace, self.send)
 
+    def next_message(self) -> _Message:
+        return self.message
+
     def send(self) -> None:
         if not self.attempts:
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
-        self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
+        self.set_part("request", _HedgedRequest(self.client, self.loop, self.next_message(), _CALL_TIMEOUT, on_end))
         nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
         self.parts["request"].send(nodes[0])
 
@@ -2159,7 +2225,7 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
-        any: bool = False, rank: "int | None" = None,
+        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
@@ -2173,6 +2239,12 @@ class _Want:
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
+        self.is_job = False  # of Client.run_job
+        self.max_outage = max_outage
+        if max_outage is not None:
+            _check_seconds("max_outage", max_outage)
+            if max_outage <= 0:
+                raise ValueError("max_outage must be more than 0 seconds, because even a healthy node needs some time")
         self.rank = rank
         if rank is not None:
             _check_rank(rank, names)
@@ -2217,6 +2289,11 @@ class _Want:
         want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
         want.description, want.path, want.body = description, route + "acquire" + mark + query, body
         return want
+
+    @property
+    def outage_limit(self) -> float:
+        """How much longer than its wait an acquisition may take if no node responds."""
+        return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
 
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
@@ -2381,8 +2458,7 @@ class _Wait(_CallerJob):
 
     def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, LockHeld):
-            text = "a response may have been lost, so the holder may be this call: %s" % outcome
-            outcome = LockdError(text, {"code": "outcome_unknown"})
+            outcome = _refusal_in_doubt(outcome)
         self.handle_outcome(outcome)
 
     def join_line(self) -> None:
@@ -2391,7 +2467,10 @@ class _Wait(_CallerJob):
         self.line.calls += 1
         self.line.live[self] = None
         self.set_part("supersede turn", self.engine.supersede_turns.enter(name, self.guarded(self.order_previous)))
-        self.set_timer("end", self.end + _NO_ANSWER_TIMEOUT, lambda: self.finish(LockdError("no node has answered")))
+        self.set_timer("end", self.end + self.want.outage_limit, self.time_out)
+
+    def time_out(self) -> None:
+        self.finish(LockdError("no node has answered"))
 
     def order_previous(self) -> None:
         previous = self.line.unordered
@@ -2463,6 +2542,7 @@ class _Wait(_CallerJob):
 
         self.client._begin_cleanup(self)
         self.grant._hold_until = 0
+        self.grant.end_patience()
         self.grant.begin_release(on_done)
 
     def finish(self, outcome: object) -> None:
@@ -2550,6 +2630,7 @@ class _Acquisition(_Job):
         self.plan = plan
         self.message = want.message(uuid.uuid4().hex, plan.request_wait)._replace(held_leases=held_leases)
         self.confirmed_at = _clock()  # until when the key was certainly not superseded
+        self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
         self.open_requests = []  # the oldest first
         self.overshoots = False  # a request lasts longer than the wait
@@ -2575,7 +2656,7 @@ class _Acquisition(_Job):
         return self.plan.successor_at(self.open_requests[-1].sent_at, False) if self.open_requests else math.inf
 
     def start(self) -> None:
-        self.set_timer("timeout", self.plan.end + _NO_ANSWER_TIMEOUT, self.time_out, is_patient=True)
+        self.set_timer("timeout", self.plan.end + self.want.outage_limit, self.time_out, is_patient=True)
         self.send_in_turn()
 
     def time_out(self) -> None:
@@ -2651,6 +2732,10 @@ class _Acquisition(_Job):
         is_misdirected = answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)
+            if answer._is_retryable and answer.code != "unavailable":
+                self.key_known_until = min(self.key_known_until, request.sent_at + _MAX_UNCONFIRMED)
+        if isinstance(answer, LockHeld) and self.may_be_forgotten_grant(answer, now):
+            raise _refusal_in_doubt(answer)
         if isinstance(answer, LockLost) and not answer.forced:
             self.change_key(answer)
         else:
@@ -2671,6 +2756,14 @@ class _Acquisition(_Job):
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
         handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
         self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
+
+    def may_be_forgotten_grant(self, refusal: LockHeld, now: float) -> bool:
+        """Report whether a try was refused because of a holder that may be the call itself.
+
+        A job that took such a refusal for another run would run on no host, and report nothing.
+        """
+        may_be_forgotten = self.want.wait <= 0 and now >= self.key_known_until
+        return may_be_forgotten and any(holder["owner"] == self.want.owner for holder in refusal.holders)
 
     def leave_node(self, node: _Node) -> None:
         """End the other requests at a silent node. They would pass for a place in the queue, and draw their successors.
@@ -2729,7 +2822,7 @@ class _Acquisition(_Job):
         self.was_reached = True
         if answer.code != "unavailable":
             self.may_be_queued = True
-        is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + _NO_ANSWER_TIMEOUT
+        is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + self.want.outage_limit
         self.closed_answers = self.closed_answers + 1 if is_closed else 0
 
     def is_cluster_closed(self) -> bool:
@@ -2805,7 +2898,7 @@ class _Withdrawal(_Job):
 
     def release_if_granted(self, answer: "dict | Exception") -> None:
         if isinstance(answer, dict) and "lease" in answer:
-            messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], 0)
+            messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], False)
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
             self.finish(answer)
@@ -2815,6 +2908,22 @@ class _Withdrawal(_Job):
 
 # A node cuts a reason much shorter, but only after it has removed secrets, which it must see whole.
 _MAX_REASON_LENGTH = 1024
+_STATUS_LOST = 124  # that of "lockd run" after a loss
+
+
+class _ReleaseCall(_Call):
+    """One request of a release. A lock-delay begins when it is applied, so each retry asks only for what is left."""
+
+    def __init__(self, release: "_Release", message: _Message, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(release.engine, message, release.timeout, on_done)
+        self.lock_delay = release.lock_delay
+        self.began_at = release.began_at
+
+    def next_message(self) -> _Message:
+        left = self.lock_delay - int(_clock() - self.began_at)  # quick retries have the same body
+        if left <= 0:
+            return self.message
+        return self.message._replace(body=dict(self.message.body, lock_delay=_format_duration(left + 0.001)))
 
 
 class _Release(_Job):
@@ -2822,12 +2931,14 @@ class _Release(_Job):
 
     def __init__(
         self, engine: _Engine, messages: "list[_Message]", timeout: float, on_done: "Callable[[Any], object]",
-        report: "dict | None" = None,
+        report: "dict | None" = None, lock_delay: float = 0,
     ) -> None:
         super().__init__(engine, on_done)
         self.messages = messages
         self.timeout = timeout
         self.report = report or {}  # see _report_members
+        self.lock_delay = lock_delay
+        self.began_at = _clock()
         self.answers = []
 
     def start(self) -> None:
@@ -2837,9 +2948,11 @@ class _Release(_Job):
     def send(self, message: _Message, report: dict) -> None:
         on_done = self.guarded(functools.partial(self.handle_answer, message, report))
         whole = message._replace(body=dict(message.body, **report))
-        self.start_part(message.key, _Call(self.engine, whole, self.timeout, on_done))
+        self.start_part(message.key, _ReleaseCall(self, whole, on_done))
 
     def handle_answer(self, message: _Message, report: dict, answer: "dict | Exception") -> None:
+        if self.lock_delay > 0 and isinstance(answer, LockdError) and answer.code == "idempotency_mismatch":
+            answer = {}  # only a success stores its key, so an attempt with a longer delay has released the lock
         is_refused = isinstance(answer, LockdError) and _is_served(answer) and not isinstance(answer, LockLost)
         if is_refused and report:
             # An older node refuses any report, and a proxy may refuse its text. The key stays, because another node
@@ -2868,20 +2981,134 @@ def _report_members(exit_status: object, reason: object) -> dict:
     return members
 
 
+def _report_after_loss(report: dict) -> dict:
+    """Replace a success, which the locks that are left would record."""
+    return _report_members(_STATUS_LOST, "a lock was lost") if report.get("exit_status") == 0 else report
+
+
 def _release_messages(
-    names: "list[tuple[str, str]]", tokens: "list[int]", lease: str, lock_delay: float
+    names: "list[tuple[str, str]]", tokens: "list[int]", lease: str, has_lock_delay: bool
 ) -> "list[_Message]":
     """Return the requests of a release. Without the tokens, a late copy could end a newer grant."""
     def message(path: str, namespace: str, **body: object) -> _Message:
         # With the key, a retry succeeds if the first request did.
         return _Message(path, dict(body, lease=lease), uuid.uuid4().hex, namespace, is_from_holder=True)
 
-    delay = {"lock_delay": _format_duration(lock_delay + 0.001)} if lock_delay > 0 else {}
     grants = [(namespace, lock, token) for (namespace, lock), token in zip(names, tokens)]
-    if delay or _fits_in_path(names):  # only the route for one lock has a lock-delay
-        return [message(_route(space, lock, "/release"), space, token=token, **delay) for space, lock, token in grants]
+    if has_lock_delay or _fits_in_path(names):  # only the route for one lock has a lock-delay
+        return [message(_route(space, lock, "/release"), space, token=token) for space, lock, token in grants]
     locks = [{"namespace": namespace, "lock": lock, "token": token} for namespace, lock, token in grants]
     return [message("/v1/multilock/release", names[0][0], locks=locks)]
+
+
+# ---- unlock.py: Decides how long the release of a grant waits for the cluster, and how long its caller does.
+
+class _Unlock(_Job):
+    """Releases a grant. Its outcome is that of a _Release. Any thread may call submit and hurry.
+
+    With a max_outage below the timeout, the caller gets an error early, and the release continues in the background.
+
+    With any other, the job is patient: it retries a keepalive until the cluster responds, and only then releases.
+    A release that is sent into an outage can sit in a socket or in a leader's log, and its lock-delay would lengthen
+    the hold by that time. A cluster without a majority expires no lease, so even a late release records its report.
+    """
+
+    def __init__(
+        self, engine: _Engine, grant: "_Grant", report: dict, timeout: float, on_done: "Callable[[Any], object]"
+    ) -> None:
+        super().__init__(engine, on_done)
+        self.grant = grant
+        self.report = report
+        self.timeout = timeout
+        self.is_patient = grant._patience >= timeout
+        self.began_at = _clock()
+        self.sent_at: "float | None" = None  # of the release itself
+        self.loss: "LockLost | None" = None  # that the keepalive has revealed
+        self.has_started = False
+
+    def submit(self) -> None:
+        """Start the job, unless it has started. Raise RuntimeError if no thread can run it."""
+        self.loop.submit(self.guarded(self.start))
+
+    def hurry(self) -> None:
+        """Apply the end of the grant's patience."""
+        if self.is_patient and not self.is_done:
+            with contextlib.suppress(RuntimeError):  # the loop has no thread, so the job is not running
+                self.loop.submit(self.guarded(self.limit_step))
+
+    def start(self) -> None:
+        if self.has_started:
+            return
+        self.has_started = True
+        max_outage = self.grant._want.max_outage
+        if max_outage is not None:
+            self.set_timer("caller", self.began_at + max_outage, self.continue_in_background, is_patient=True)
+        if self.is_patient:
+            self.await_cluster()
+        else:
+            self.release()
+
+    def time_for_step(self) -> float:
+        """Return how much longer the current step may take. The keepalive leaves the release its whole timeout."""
+        end = self.began_at + self.grant._patience
+        if self.sent_at is None:
+            return max(self.began_at + self.timeout / 2, end - self.timeout) - _clock()
+        return max(self.sent_at + self.timeout, end) - _clock()
+
+    def limit_step(self) -> None:
+        if self.has_started:
+            next_step = self.release if self.sent_at is None else self.time_out
+            self.set_timer("limit", _clock() + self.time_for_step(), next_step)
+
+    def await_cluster(self) -> None:
+        grant = self.grant
+        locks = [
+            {"namespace": namespace, "lock": lock, "token": token}
+            for (namespace, lock), token in zip(grant._want.names, grant.tokens)
+        ]
+        body = {"lease": grant._lease, "locks": locks}
+        message = _Message("/v1/multilock/keepalive", body, namespace=grant._want.namespace, is_from_holder=True)
+        self.limit_step()
+        call = _Call(self.engine, message, self.time_for_step(), self.guarded(self.handle_keepalive))
+        self.set_timer("warning", self.began_at + self.timeout, lambda: self.warn(call))
+        self.start_part("step", call)
+
+    def warn(self, call: _Call) -> None:
+        self.engine.warn_of_outage(self.began_at, "release " + self.grant._description, call.failures)
+
+    def handle_keepalive(self, answer: "dict | Exception") -> None:
+        # After its deadline, the lease may have expired when the work was already done.
+        if isinstance(answer, LockLost) and (answer.code == "not_holder" or _clock() < self.grant._valid_until):
+            self.loss = answer
+        self.release()
+
+    def release(self) -> None:
+        grant, self.sent_at = self.grant, _clock()
+        self.set_part("limit", None)
+        report = _report_after_loss(self.report) if self.loss else self.report
+        lock_delay = grant._hold_until - self.sent_at
+        messages = _release_messages(grant._want.names, grant.tokens, grant._lease, lock_delay > 0)
+        on_done = self.guarded(self.handle_release)
+        self.start_part("step", _Release(self.engine, messages, self.time_for_step(), on_done, report, lock_delay))
+
+    def handle_release(self, error: "Exception | None") -> None:
+        # After a long retry, the cluster may also have forgotten the key of an attempt that succeeded.
+        may_have_ended_since = _clock() >= min(self.grant._valid_until, self.sent_at + _MAX_UNCONFIRMED)
+        if isinstance(error, LockLost) and self.is_patient and may_have_ended_since:
+            error = LockdError("the hold ended while no node was reachable, so the history may lack its status")
+        self.finish(error)
+
+    def time_out(self) -> None:
+        self.finish(LockdError("no node has answered in time"))
+
+    def continue_in_background(self) -> None:
+        self.client._begin_cleanup(self)
+        notify_caller, self.on_done = self.on_done, lambda _: self.client._end_cleanup(self)
+        notify_caller(self.loss or LockdError("no node has answered within %g seconds" % self.grant._want.max_outage))
+
+    def finish(self, outcome: object) -> None:
+        self.grant._unlock = None
+        super().finish(self.loss or outcome)
 
 
 # ---- keepers.py: The periodic work on the locks that are held.
@@ -3093,7 +3320,11 @@ class _Grant:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
-        self._report = {}  # for the release
+        self._report = {}  # of the program
+        # For a job, this replaces it. Only a function that has returned can have succeeded.
+        self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
+        self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
+        self._unlock = None  # the _Unlock that is running
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
@@ -3126,6 +3357,13 @@ class _Grant:
     def report(self, exit_status: "int | None", reason: object) -> None:
         """See Lock.report."""
         self._report = _report_members(exit_status, reason)
+
+    def end_patience(self) -> None:
+        """Limit the release to its usual time, even if it has begun."""
+        self._patience = 0
+        unlock = self._unlock
+        if unlock:
+            unlock.hurry()
 
     def release(self):
         """See Lock.release."""
@@ -3161,19 +3399,24 @@ class _Grant:
         if was_released:
             on_done(None)
         else:
-            self._send_release(_RELEASE_TIMEOUT, report)
+            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason))
 
-    def _send_release(self, timeout: float, on_done: "Callable[[Exception | None], object]") -> None:
-        now = _clock()
+    def _send_release(
+        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False
+    ) -> None:
+        time_left = self._valid_until - _clock()
+        if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
+            time_left = timeout
         # After a fork, the parent may still be stopping its work. While Python shuts down, no thread sends requests.
-        if now >= self._valid_until or self._pid != os.getpid() or sys.is_finalizing():
+        if time_left <= 0 or self._pid != os.getpid() or sys.is_finalizing():
             on_done(None)
             return
-        engine = self._client._current_engine()
-        messages = _release_messages(self._want.names, self.tokens, self._lease, self._hold_until - now)
-        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done, self._report)
+        report = self._job_report or self._report
+        if is_lost:
+            report = _report_after_loss(report)
+        unlock = self._unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
         try:
-            engine.loop.submit(release.guarded(release.start))
+            unlock.submit()
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 
@@ -3249,6 +3492,98 @@ class _Grant:
         self._client._untold.append(self)
         with contextlib.suppress(RuntimeError):  # its thread has ended, and another alarm tells if there is one
             self._alarm.step_by(0)
+
+
+# ---- scheduled.py: The rules of Client.run_job: what it asks for, what it reports, and which refusals are errors.
+
+def _job_want(
+    client: Client, name: str, hold: float, max_outage: "float | None", ttl: "float | None", owner: "str | None",
+    metadata: "Mapping[str, str] | None",
+) -> _Want:
+    _check_seconds("hold", hold)
+    if hold <= 0:
+        raise ValueError("a job needs a hold of more than 0 seconds, or a host that starts later would run it again")
+    if max_outage is None:
+        # The other half is for hosts that start late: the end of their wait must still fall into this run's hold.
+        max_outage = min(max(hold / 2, _NO_ANSWER_TIMEOUT), _MAX_JOB_OUTAGE)
+    want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
+    want.is_job = True
+    return want
+
+
+def _record_return(grant: "_Grant") -> None:
+    """Report a job whose function has returned. Raise LockLost if it has not had the lock to its end."""
+    grant.check()
+    grant._job_report = {"exit_status": 0, **grant._report}
+
+
+def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
+    """Report the type of an error, because its text can contain secrets."""
+    grant._job_report = _report_members(1, type(error).__name__)
+    if not isinstance(error, Exception) or grant._client._is_closed:  # the program wants to stop
+        grant.end_patience()
+    elif is_retryable and not grant.lost:
+        grant._hold_until = 0
+
+
+class _RefusalCheck(_CallerJob):
+    """Finds out why a job was refused. Its outcome is None if another run has the lock or has succeeded."""
+
+    def __init__(self, client: Client, want: _Want, refusal: LockHeld, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(client, on_done)
+        self.want = want
+        self.refusal = refusal
+        self.opens_at = time.time() + refusal._closed_for
+
+    def start(self) -> None:
+        silent = next(filter(_is_silent, self.refusal.holders), None)
+        if silent:
+            self.block('its holder "%s" has been silent for %d seconds: it is dead or cut off, and may still be working'
+                       % (silent["owner"], silent["heard_ms"] / 1000))
+        elif self.refusal._closed_for and not self.refusal.holders:
+            self.read_history()
+        else:
+            self.finish(None)
+
+    def read_history(self) -> None:
+        timeout = min(self.want.outage_limit, _NO_ANSWER_TIMEOUT)
+        silence = LockdError("no node has answered in time")
+        self.set_timer("end", _clock() + timeout, lambda: self.handle_history(silence), is_patient=True)
+        message = _Message(_route(*self.want.names[0], "/history"), namespace=self.want.namespace)
+        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(self.handle_history)))
+
+    def handle_history(self, history: "dict | Exception") -> None:
+        opening = time.strftime("the lock opens at %Y-%m-%dT%H:%M:%SZ", time.gmtime(self.opens_at))
+        if isinstance(history, dict) and "holds" not in history:
+            history = LockdError("the response is no history; check the proxy")
+        if isinstance(history, LockdError) and history.code == "not_found":  # an older node keeps none
+            self.finish(None)
+        elif isinstance(history, Exception):
+            self.block("%s; cannot read how its last run ended: %s" % (opening, history))
+        elif history["holds"] and _has_failed(history["holds"][0]):
+            self.block("%s; %s" % (_describe_failure(history["holds"][0]), opening))
+        else:
+            self.finish(None)
+
+    def block(self, why: str) -> None:
+        problem = {"code": "job_blocked", "holders": self.refusal.holders}
+        self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+
+
+def _is_silent(holder: "dict[str, Any]") -> bool:
+    """Report whether an exclusive holder is known to have sent nothing for longer than its TTL."""
+    return holder.get("mode") == "exclusive" and 0 < holder.get("ttl_ms", 0) < holder.get("heard_ms", 0)
+
+
+def _has_failed(hold: "dict[str, Any]") -> bool:
+    return hold["end"] != "released" or bool(hold.get("exit_status"))
+
+
+def _describe_failure(hold: "dict[str, Any]") -> str:
+    end = "failed with status %d" % hold["exit_status"] if hold.get("exit_status") else hold["end"]
+    if hold.get("reason"):
+        end += ": " + hold["reason"]
+    return '"%s" ran at %s (%s)' % (hold["owner"], hold["acquired_at"], end)
 
 
 # ---- request.py: Sends a request to a node, and a copy to another if that is slow.

@@ -7,7 +7,7 @@ import ssl
 import threading
 from typing import Any, Callable, ContextManager, Iterable, Iterator, Mapping, Sequence, TypeVar
 
-__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
+__all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__: str
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -36,6 +36,10 @@ class LockLost(LockdError):
 
 class Superseded(LockdError):
     superseded_by: dict[str, Any]
+
+
+class JobBlocked(LockdError):
+    ...
 
 
 class ClientClosed(LockdError):
@@ -110,6 +114,21 @@ class Client:
         hold: float = ...,
         any: bool = ...,
     ) -> Mutex:
+        ...
+
+    def run_job(
+        self,
+        name: str,
+        function: Callable[[Lock], object],
+        *,
+        hold: float,
+        retryable: bool = ...,
+        max_outage: float | None = ...,
+        ttl: float | None = ...,
+        owner: str | None = ...,
+        metadata: Mapping[str, str] | None = ...,
+        on_lost: Callable[[Lock], object] | None = ...,
+    ) -> bool:
         ...
 
     def state(self, name: str) -> dict[str, Any]:
@@ -218,6 +237,7 @@ class _Want:
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
         any: bool = ...,
+        max_outage: float | None = ...,
     ) -> None:
         ...
 
@@ -273,11 +293,42 @@ class _Grant:
     def report(self, exit_status: int | None, reason: object) -> None:
         ...
 
+    def end_patience(self) -> None:
+        ...
+
     def begin_release(self, on_done: Callable[[Exception | None], object]) -> None:
         ...
 
     def notify_of_loss(self, on_lost: Callable[[_Grant], object], is_brief: bool = ...) -> None:
         ...
+
+
+def _job_want(
+    client: Client, name: str, hold: float, max_outage: float | None, ttl: float | None, owner: str | None,
+    metadata: Mapping[str, str] | None,
+) -> _Want:
+    ...
+
+
+def _record_return(grant: _Grant) -> None:
+    ...
+
+
+def _record_failure(grant: _Grant, error: BaseException, is_retryable: bool) -> None:
+    ...
+
+
+class _RefusalCheck(_CallerJob):
+    def __init__(self, client: Client, want: _Want, refusal: LockHeld, on_done: Callable[[Any], object]) -> None:
+        ...
+
+
+def _refuse_generator_function(fn: Callable[..., object]) -> None:
+    ...
+
+
+def _refuse_lazy_result(fn: Callable[..., object], result: object) -> object:
+    ...
 
 
 def _candidate_metadata(own: Mapping[str, str] | None) -> Mapping[str, str] | None:

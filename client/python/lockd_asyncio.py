@@ -36,16 +36,16 @@ import lockd
 if TYPE_CHECKING:
     import ssl
 
-if not hasattr(lockd, "_report_members"):
+if not hasattr(lockd, "_RefusalCheck"):
     raise ImportError(
         f"{getattr(lockd, '__file__', None) or 'lockd.py'} is missing or too old for lockd_asyncio: "
         "download /clients/lockd.py from the node that served lockd_asyncio.py",
         name="lockd",
     )
 
-from lockd import ClientClosed, LockdError, LockHeld, LockLost, Superseded
+from lockd import ClientClosed, JobBlocked, LockdError, LockHeld, LockLost, Superseded
 
-__all__ = ["Client", "ClientClosed", "HeldLock", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded"]
+__all__ = ["Client", "ClientClosed", "HeldLock", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Superseded"]
 
 _T = TypeVar("_T")
 _WITH_ADVICE = 'use "async with" for a lock of lockd_asyncio'
@@ -153,6 +153,37 @@ class Client:
         ))
         return await block.acquire(on_lost)
 
+    async def run_job(
+        self,
+        name: str,
+        function: Callable[[Lock], Awaitable[object]],
+        *,
+        hold: float,
+        retryable: bool = False,
+        max_outage: float | None = None,
+        ttl: float | None = None,
+        owner: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+    ) -> bool:
+        """Await function(lock) as a scheduled job, in a task of its own. See lockd.Client.run_job.
+
+        Return True if it has run here, and False if another run has the lock or has succeeded. If the lock is lost,
+        function is cancelled, and LockLost is raised. A cancelled job has failed, even if function returns normally.
+        It keeps its hold, and its release no longer waits for the end of an outage.
+        """
+        lockd._refuse_generator_function(function)
+        want = lockd._job_want(self._blocking, name, hold, max_outage, ttl, owner, metadata)
+        block = _Block(self, lambda: want)
+        try:
+            await _run_in_task(_run_job(block, function, retryable), block.note_cancellation)
+        except LockHeld as refusal:
+            if block.was_granted:  # it comes from a lock inside the function
+                raise
+            outcome = _Outcome()
+            await outcome.get_from(lockd._RefusalCheck(self._blocking, want, refusal, outcome.set))
+            return False
+        return True
+
     async def state(self, name: str) -> dict[str, Any]:
         """Return the state of a lock, with "held", "holders" and more. See lockd.Client.state."""
         return await self._read(name, None)
@@ -189,17 +220,7 @@ class Client:
             await asyncio.sleep(terms.pause)
             # In a task of its own, so that a loss never cancels this one. Before Python 3.11, the caller's cancellation
             # could be mistaken for that, and this loop would continue.
-            term = asyncio.ensure_future(self._lead_once(want, fn, terms))
-            cancelled = None
-            while not term.done():
-                try:
-                    await asyncio.wait([term])
-                except asyncio.CancelledError as e:
-                    cancelled = e
-                    term.cancel()
-            term.result()
-            if cancelled:
-                raise cancelled
+            await _run_in_task(self._lead_once(want, fn, terms))
 
     async def close(self) -> None:
         """Cancel all waits and blocks of this client, and return when their locks are released.
@@ -228,13 +249,7 @@ class Client:
     async def _read(self, name: str, index: int | None) -> dict[str, Any]:
         self._check_open()
         outcome = _Outcome()
-        read = lockd._Read(self._blocking, name, index, outcome.set)
-        try:
-            read.submit()
-            state: dict[str, Any] = await outcome.get()
-        except asyncio.CancelledError:
-            read.interrupt()
-            raise
+        state: dict[str, Any] = await outcome.get_from(lockd._Read(self._blocking, name, index, outcome.set))
         return state
 
     async def _lead_once(self, want: lockd._Want, fn: Callable[[Lock], Awaitable[object]], terms: lockd._Terms) -> None:
@@ -326,7 +341,7 @@ class HeldLock(Lock):
         """Release the lock, and raise as lockd.Lock.release does. A cancellation takes effect afterwards."""
         outcome = _Outcome()
         self._lock.begin_release(outcome.set)
-        await outcome.wait_despite_cancellation()
+        await outcome.wait_despite_cancellation(self._lock.end_patience)
         await outcome.get()
 
 
@@ -355,7 +370,16 @@ class _Outcome:
             raise self._value
         return self._value
 
-    async def wait_despite_cancellation(self) -> None:
+    async def get_from(self, job: lockd._CallerJob) -> Any:
+        """Run the job that sets this outcome."""
+        try:
+            job.submit()
+            return await self.get()
+        except asyncio.CancelledError:
+            job.interrupt()
+            raise
+
+    async def wait_despite_cancellation(self, on_cancel: Callable[[], None]) -> None:
         """Postpone a cancellation until the outcome is set. Otherwise the program could exit during a release."""
         cancelled = None
         # The loop has stopped if the garbage collector is closing an abandoned task.
@@ -364,6 +388,7 @@ class _Outcome:
                 await self._is_set.wait()
             except asyncio.CancelledError as e:
                 cancelled = e
+                on_cancel()
         if cancelled:
             raise cancelled
 
@@ -386,6 +411,7 @@ class _Block:
         self._leaving = threading.Lock()  # is taken by whoever begins to leave
         self._grant: lockd._Grant | None = None  # once the task uses it
         # Only the loop uses these.
+        self.was_cancelled = False
         self._is_used = False
         self._is_inside = False
         self._own_cancellations = 0
@@ -456,6 +482,8 @@ class _Block:
 
     async def __aexit__(self, exc_type: object, error: BaseException | None, traceback: object) -> None:
         self._is_inside = False
+        if error is not None and not isinstance(error, Exception):
+            self.note_cancellation()
         if self._next_cancellation:
             self._next_cancellation.cancel()
         for _ in range(self._own_cancellations):
@@ -477,11 +505,18 @@ class _Block:
         """Cancel the wait or the block. Any thread may call this."""
         self._wait.close()
         self._call_in_loop(functools.partial(self._interrupt, _PAUSE_AFTER_CLOSE))
+        if self._grant:
+            self._grant.end_patience()
+
+    def note_cancellation(self) -> None:
+        self.was_cancelled = True
+        if self._grant:
+            self._grant.end_patience()
 
     async def _leave(self) -> None:
         """Stop waiting or release the lock, and wait for that."""
         self._begin_leaving()
-        await self._finished.wait_despite_cancellation()
+        await self._finished.wait_despite_cancellation(self.note_cancellation)
 
     def _begin_leaving(self) -> None:
         if not self._leaving.acquire(blocking=False):
@@ -504,6 +539,7 @@ class _Block:
         if self._next_cancellation:
             self._next_cancellation.cancel()
         self._own_cancellations += 1
+        self.was_cancelled = True
         _cancel(self.task)
         if self.task.done():
             _log.warning("lock %s: the block cannot be cancelled, because its task has ended", self._description)
@@ -523,6 +559,39 @@ class _Block:
             self._loop.call_soon_threadsafe(callback)
         except RuntimeError:  # the loop is closed, so the task will never run again
             self._begin_leaving()
+
+
+async def _run_job(block: _Block, function: Callable[[Lock], object], retryable: bool) -> None:
+    async with block as lock:
+        has_returned = False
+        try:
+            result = function(lock)
+            if inspect.isawaitable(result):
+                result = await result
+            has_returned = True
+            lockd._refuse_lazy_result(function, result)
+            if block.was_cancelled:  # the function has swallowed that, and may have skipped some of its work
+                raise asyncio.CancelledError
+            lockd._record_return(lock._lock)
+        except BaseException as error:
+            lockd._record_failure(lock._lock, error, retryable and not has_returned and not block.was_cancelled)
+            raise
+
+
+async def _run_in_task(work: Awaitable[None], on_cancel: Callable[[], None] = lambda: None) -> None:
+    """Await work in a task of its own. A cancellation is passed on, and raised at the end even if work swallows it."""
+    task = asyncio.ensure_future(work)
+    cancelled = None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as e:
+            cancelled = e
+            on_cancel()
+            task.cancel()
+    task.result()
+    if cancelled:
+        raise cancelled
 
 
 def _run_in_thread(call: Callable[[], _T]) -> asyncio.Future[_T]:

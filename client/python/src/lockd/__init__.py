@@ -24,9 +24,9 @@ after their TTL.
 """
 
 from .client import Client
-from .errors import ClientClosed, LockdError, LockHeld, LockLost, Superseded
+from .errors import ClientClosed, JobBlocked, LockdError, LockHeld, LockLost, Superseded
 from .lock import Lock
 from .mutex import Mutex
 
-__all__ = ["Client", "ClientClosed", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
+__all__ = ["Client", "ClientClosed", "JobBlocked", "Lock", "LockdError", "LockHeld", "LockLost", "Mutex", "Superseded"]
 __version__ = "0.7.0.dev0"

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Callable
 
 from .addresses import _Node
 from .clock import _clock
-from .errors import LockdError, LockHeld, LockLost, _with_failures
+from .errors import LockdError, LockHeld, LockLost, _refusal_in_doubt, _with_failures
 from .job import _Job
 from .request import _Request
 from .responses import _is_too_late
 from .retry import _pause_after
-from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _NO_ANSWER_TIMEOUT, _TICK
+from .settings import _CALL_TIMEOUT, _HANDOVER_PAUSE, _MAX_UNCONFIRMED, _MIN_PAUSE, _TICK
 from .wait_plan import _WaitPlan
 from .want import _Want
 from .withdrawal import _Withdrawal
@@ -40,6 +40,7 @@ class _Acquisition(_Job):
         self.plan = plan
         self.message = want.message(uuid.uuid4().hex, plan.request_wait)._replace(held_leases=held_leases)
         self.confirmed_at = _clock()  # until when the key was certainly not superseded
+        self.key_known_until = math.inf  # until when the cluster certainly remembers a grant whose response was lost
         self.served_at = _clock()  # when a node last seemed to have the call in its queue
         self.open_requests = []  # the oldest first
         self.overshoots = False  # a request lasts longer than the wait
@@ -65,7 +66,7 @@ class _Acquisition(_Job):
         return self.plan.successor_at(self.open_requests[-1].sent_at, False) if self.open_requests else math.inf
 
     def start(self) -> None:
-        self.set_timer("timeout", self.plan.end + _NO_ANSWER_TIMEOUT, self.time_out, is_patient=True)
+        self.set_timer("timeout", self.plan.end + self.want.outage_limit, self.time_out, is_patient=True)
         self.send_in_turn()
 
     def time_out(self) -> None:
@@ -141,6 +142,10 @@ class _Acquisition(_Job):
         is_misdirected = answer._status == 421  # so nothing was done
         if request.has_connected and not is_misdirected:
             self.count_answer(answer, now)
+            if answer._is_retryable and answer.code != "unavailable":
+                self.key_known_until = min(self.key_known_until, request.sent_at + _MAX_UNCONFIRMED)
+        if isinstance(answer, LockHeld) and self.may_be_forgotten_grant(answer, now):
+            raise _refusal_in_doubt(answer)
         if isinstance(answer, LockLost) and not answer.forced:
             self.change_key(answer)
         else:
@@ -161,6 +166,14 @@ class _Acquisition(_Job):
         self.failures = 0 if has_waited or has_lasted else self.failures + 1
         handover_at = max(self.handover_at, now + _HANDOVER_PAUSE)
         self.set_timer("next request", min(now + _pause_after(self.failures), handover_at), self.send_in_turn)
+
+    def may_be_forgotten_grant(self, refusal: LockHeld, now: float) -> bool:
+        """Report whether a try was refused because of a holder that may be the call itself.
+
+        A job that took such a refusal for another run would run on no host, and report nothing.
+        """
+        may_be_forgotten = self.want.wait <= 0 and now >= self.key_known_until
+        return may_be_forgotten and any(holder["owner"] == self.want.owner for holder in refusal.holders)
 
     def leave_node(self, node: _Node) -> None:
         """End the other requests at a silent node. They would pass for a place in the queue, and draw their successors.
@@ -219,7 +232,7 @@ class _Acquisition(_Job):
         self.was_reached = True
         if answer.code != "unavailable":
             self.may_be_queued = True
-        is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + _NO_ANSWER_TIMEOUT
+        is_closed = not self.may_be_queued and now + answer._retry_after > self.plan.end + self.want.outage_limit
         self.closed_answers = self.closed_answers + 1 if is_closed else 0
 
     def is_cluster_closed(self) -> bool:

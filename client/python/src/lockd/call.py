@@ -39,11 +39,14 @@ class _Call(_Job):
     def send_in_turn(self) -> None:
         self.take_turn(self.message.namespace, self.send)
 
+    def next_message(self) -> _Message:
+        return self.message
+
     def send(self) -> None:
         if not self.attempts:
             self.set_end(_clock() + self.timeout)
         on_end = self.guarded(self.handle_answer)
-        self.set_part("request", _HedgedRequest(self.client, self.loop, self.message, _CALL_TIMEOUT, on_end))
+        self.set_part("request", _HedgedRequest(self.client, self.loop, self.next_message(), _CALL_TIMEOUT, on_end))
         nodes = self.client._hints.order(self.client._nodes, self.message.namespace, self.end - _clock())
         self.parts["request"].send(nodes[0])
 

@@ -18,7 +18,7 @@ from .cluster import _ClusterCheck
 from .credentials import _has_just_expired, _parse_token, _token_from_environment
 from .engine import _Engine
 from .environment import _decode, _is_switched_on, _path_setting
-from .errors import ClientClosed, LockdError, LockLost
+from .errors import ClientClosed, LockdError, LockHeld, LockLost
 from .grant import _Grant
 from .hints import _Hints
 from .job import _CallerJob, _Job
@@ -29,6 +29,7 @@ from .mutex import Mutex
 from .process import _clients
 from .retry import _random
 from .runtime import _current_runtime
+from .scheduled import _RefusalCheck, _job_want, _record_failure, _record_return
 from .settings import _CLEANUP_TIMEOUT, _MAX_FOREIGN_STREAK, _RELEASE_TIMEOUT, _TICK
 from .state import _Read
 from .threads import _Condition, _Thread, _is_io_thread, _process_mutex, _start_thread, _warn_of_uwsgi_without_threads
@@ -243,6 +244,46 @@ class Client:
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
+    def run_job(
+        self, name: str, function: "Callable[[Lock], object]", *, hold: float, retryable: bool = False,
+        max_outage: "float | None" = None, ttl: "float | None" = None, owner: "str | None" = None,
+        metadata: "Mapping[str, str] | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
+    ) -> bool:
+        """Call function with the Lock, as a scheduled job that several hosts start and one of them runs.
+
+        Return True if it has run here, and False if another run has the lock or has succeeded. Anything else
+        raises: the function's own exception, LockLost, JobBlocked, or LockdError after an outage. A release
+        that no node confirms is only logged.
+
+        hold       is for how many seconds after its start no other run begins.
+        retryable  gives up the rest of the hold if function raises an Exception, so that a retry can run.
+        max_outage is how long to wait for the cluster, at the start and again at the release. The default is
+                   half the hold, from 10 seconds to 5 minutes. The call never waits for a holder.
+
+        The history gets the status 0 if function returns while the lock is held, unless it has reported a failure
+        itself. After an exception it gets 1 and the exception's type. The other arguments are those of lock.
+        """
+        _refuse_lazy_function(function)
+        want = _job_want(self, name, hold, max_outage, ttl, owner, metadata)
+        try:
+            lock = Lock._take(self, want, on_lost, True)
+        except LockHeld as refusal:
+            outcomes = queue.SimpleQueue()
+            with self._running(_RefusalCheck(self, want, refusal, outcomes.put)):
+                self._await(outcomes)
+            return False
+        with lock:
+            has_returned = False
+            try:
+                result = function(lock)
+                has_returned = True
+                _refuse_lazy_result(function, result)
+                _record_return(lock._grant)
+            except BaseException as error:
+                _record_failure(lock._grant, error, retryable and not has_returned)
+                raise
+        return True
+
     def state(self, name: str) -> "dict[str, Any]":
         """Return the state of a lock as the API does, with "held", "holders", "queue_length" and more.
 
@@ -319,6 +360,8 @@ class Client:
             for job in list(self._waits):
                 job.close()
             grants = list(self._held)
+            for grant in [*grants, *self._releasing]:
+                grant.end_patience()
             for grant in grants:
                 grant._lose("the client was closed")
             idle = [grant for grant in grants if not grant._block_thread or not grant._is_in_use()]
@@ -345,6 +388,7 @@ class Client:
         """Release grants that are no longer renewed. If the cluster does not respond, their leases expire."""
         outcomes, unconfirmed = queue.SimpleQueue(), []
         for grant in grants:
+            grant.end_patience()
             grant._send_release(timeout, lambda error, grant=grant: outcomes.put((grant, error)))
         for _ in grants:
             grant, error = self._await(outcomes)

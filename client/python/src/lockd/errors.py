@@ -23,6 +23,7 @@ class LockdError(Exception):
         self.holders = problem.get("holders", [])
         self._status = status
         self._retry_after = problem.get("retry_after_ms", 0) / 1000
+        self._closed_for = problem.get("closed_for_ms", 0) / 1000
         self._foreign_nodes = []  # that the response has shown not to serve the expected cluster
         # An answer without a code comes from a proxy, and the outcome is unknown.
         self._is_retryable = (
@@ -62,12 +63,24 @@ class Superseded(LockdError):
         self.superseded_by = (problem or {}).get("superseded_by", {})
 
 
+class JobBlocked(LockdError):
+    """Client.run_job did not run a job, and no other run is known to be alive or to have succeeded.
+
+    The last run has failed and its hold is not over, or the holder is silent, or the history cannot be read.
+    """
+
+
 class ClientClosed(LockdError):
     """The client was closed before the call, or while it waited."""
 
 
 class _Cancelled(LockdError):
     """The caller has left the wait."""
+
+
+def _refusal_in_doubt(refusal: LockHeld) -> LockdError:
+    text = "a response may have been lost, so the holder may be this call: %s" % refusal
+    return LockdError(text, {"code": "outcome_unknown"})
 
 
 def _with_failures(error: LockdError, failures: "dict[_Node, LockdError]") -> LockdError:

@@ -9,10 +9,11 @@ from typing import Callable
 
 from .clock import _clock
 from .errors import LockdError, LockLost
-from .release import _Release, _release_messages, _report_members
+from .release import _report_after_loss, _report_members
 from .responses import _tokens_of, _valid_until
 from .settings import _RELEASE_TIMEOUT
 from .threads import _is_io_thread, _start_thread
+from .unlock import _Unlock
 
 
 class _Grant:
@@ -35,7 +36,11 @@ class _Grant:
         self._lease = grant["lease"]  # the secret of the holder
         self._end_reason = None  # why the lock is not held any more
         self._is_released = False
-        self._report = {}  # for the release
+        self._report = {}  # of the program
+        # For a job, this replaces it. Only a function that has returned can have succeeded.
+        self._job_report = _report_members(1, "released before the job had ended") if want.is_job else None
+        self._patience = want.max_outage or 0  # for how long the release waits for the cluster, if longer than usual
+        self._unlock = None  # the _Unlock that is running
         self._was_lost = False  # before it was released
         self._is_being_told = False  # it is lost, and on_lost has not returned yet
         self._pid = os.getpid()
@@ -68,6 +73,13 @@ class _Grant:
     def report(self, exit_status: "int | None", reason: object) -> None:
         """See Lock.report."""
         self._report = _report_members(exit_status, reason)
+
+    def end_patience(self) -> None:
+        """Limit the release to its usual time, even if it has begun."""
+        self._patience = 0
+        unlock = self._unlock
+        if unlock:
+            unlock.hurry()
 
     def release(self):
         """See Lock.release."""
@@ -103,19 +115,24 @@ class _Grant:
         if was_released:
             on_done(None)
         else:
-            self._send_release(_RELEASE_TIMEOUT, report)
+            self._send_release(_RELEASE_TIMEOUT, report, is_lost=bool(lost_reason))
 
-    def _send_release(self, timeout: float, on_done: "Callable[[Exception | None], object]") -> None:
-        now = _clock()
+    def _send_release(
+        self, timeout: float, on_done: "Callable[[Exception | None], object]", is_lost: bool = False
+    ) -> None:
+        time_left = self._valid_until - _clock()
+        if self._patience >= timeout and self._valid_until:  # an outage may have kept the lease from expiring
+            time_left = timeout
         # After a fork, the parent may still be stopping its work. While Python shuts down, no thread sends requests.
-        if now >= self._valid_until or self._pid != os.getpid() or sys.is_finalizing():
+        if time_left <= 0 or self._pid != os.getpid() or sys.is_finalizing():
             on_done(None)
             return
-        engine = self._client._current_engine()
-        messages = _release_messages(self._want.names, self.tokens, self._lease, self._hold_until - now)
-        release = _Release(engine, messages, min(self._valid_until - now, timeout), on_done, self._report)
+        report = self._job_report or self._report
+        if is_lost:
+            report = _report_after_loss(report)
+        unlock = self._unlock = _Unlock(self._client._current_engine(), self, report, min(time_left, timeout), on_done)
         try:
-            engine.loop.submit(release.guarded(release.start))
+            unlock.submit()
         except RuntimeError as e:  # the lock was lost a while ago, and the system allows no more threads
             on_done(e)
 

@@ -19,10 +19,16 @@ def _next_operation(frame: Any) -> str:
 
 def _refuse_lazy_function(fn: Callable) -> None:
     """Raise TypeError unless a call of fn runs its code, which is what the lock has to cover."""
+    _refuse_generator_function(fn)
+    if inspect.iscoroutinefunction(fn):
+        raise _lazy_error(fn)
+
+
+def _refuse_generator_function(fn: Callable) -> None:
     if not callable(fn):
         raise TypeError("lockd needs a function, not %s" % type(fn).__name__)
     inner = inspect.unwrap(fn)  # contextlib.contextmanager hides a generator function
-    if inspect.iscoroutinefunction(fn) or inspect.isasyncgenfunction(inner) or inspect.isgeneratorfunction(inner):
+    if inspect.isasyncgenfunction(inner) or inspect.isgeneratorfunction(inner):
         raise _lazy_error(fn)
 
 

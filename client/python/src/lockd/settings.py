@@ -10,6 +10,7 @@ _END_TOLERANCE = 0.25  # how much later than its wait a call may end, so that it
 _HEDGE_DELAY = 1  # how long a node may be silent before another one gets the request too: about one election
 _NO_ANSWER_TIMEOUT = 10  # how much longer than its wait an acquisition may take if no node answers
 _RELEASE_TIMEOUT = 10
+_MAX_JOB_OUTAGE = 300  # how late an outage can make a scheduled job, unless its caller chooses
 _WITHDRAW_TIMEOUT = 4  # enough to get past one node that hangs
 _CLEANUP_TIMEOUT = 60  # only guards against a loop that no longer runs
 _PLACE_TIMEOUT = 1.5  # longer than a cluster keeps the place of a client that has disconnected

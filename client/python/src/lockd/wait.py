@@ -10,10 +10,10 @@ from .acquisition import _Acquisition, _CutShort
 from .blocks import _grants_of_blocks
 from .call import _Call
 from .clock import _clock
-from .errors import LockdError, LockHeld, Superseded
+from .errors import LockdError, LockHeld, Superseded, _refusal_in_doubt
 from .grant import _Grant
 from .job import _CallerJob
-from .settings import _COPY_WAIT, _NO_ANSWER_TIMEOUT, _SHORT_REQUEST_WAIT
+from .settings import _COPY_WAIT, _SHORT_REQUEST_WAIT
 from .wait_plan import _WaitPlan
 from .want import _Want
 
@@ -118,8 +118,7 @@ class _Wait(_CallerJob):
 
     def handle_try_in_doubt(self, outcome: "tuple[float, dict] | Exception") -> None:
         if isinstance(outcome, LockHeld):
-            text = "a response may have been lost, so the holder may be this call: %s" % outcome
-            outcome = LockdError(text, {"code": "outcome_unknown"})
+            outcome = _refusal_in_doubt(outcome)
         self.handle_outcome(outcome)
 
     def join_line(self) -> None:
@@ -128,7 +127,10 @@ class _Wait(_CallerJob):
         self.line.calls += 1
         self.line.live[self] = None
         self.set_part("supersede turn", self.engine.supersede_turns.enter(name, self.guarded(self.order_previous)))
-        self.set_timer("end", self.end + _NO_ANSWER_TIMEOUT, lambda: self.finish(LockdError("no node has answered")))
+        self.set_timer("end", self.end + self.want.outage_limit, self.time_out)
+
+    def time_out(self) -> None:
+        self.finish(LockdError("no node has answered"))
 
     def order_previous(self) -> None:
         previous = self.line.unordered
@@ -200,6 +202,7 @@ class _Wait(_CallerJob):
 
         self.client._begin_cleanup(self)
         self.grant._hold_until = 0
+        self.grant.end_patience()
         self.grant.begin_release(on_done)
 
     def finish(self, outcome: object) -> None:

@@ -10,7 +10,7 @@ import urllib.parse
 from typing import TYPE_CHECKING, Any, Mapping, Sequence
 
 from .messages import _Message, _fits_in_path, _format_duration, _parse_name, _route
-from .settings import _MAX_TTL
+from .settings import _MAX_TTL, _NO_ANSWER_TIMEOUT
 
 if TYPE_CHECKING:
     from .client import Client
@@ -24,7 +24,7 @@ class _Want:
         limit: "int | None" = None, permits: "int | None" = None, slots: bool = False,
         pool: "Sequence[str] | None" = None, supersede: bool = False, ttl: "float | None" = None,
         owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None, hold: float = 0,
-        any: bool = False, rank: "int | None" = None,
+        any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ) -> None:
         self.names = [_parse_name(name) for name in names]
         if not isinstance(any, int):
@@ -38,6 +38,12 @@ class _Want:
         self.ttl = client._ttl if ttl is None else ttl
         self.owner = client._owner if owner is None else owner
         self.hold = hold
+        self.is_job = False  # of Client.run_job
+        self.max_outage = max_outage
+        if max_outage is not None:
+            _check_seconds("max_outage", max_outage)
+            if max_outage <= 0:
+                raise ValueError("max_outage must be more than 0 seconds, because even a healthy node needs some time")
         self.rank = rank
         if rank is not None:
             _check_rank(rank, names)
@@ -82,6 +88,11 @@ class _Want:
         want = cls(client, names, wait=wait, supersede=bool(body.get("supersede")), owner=body.get("owner"))
         want.description, want.path, want.body = description, route + "acquire" + mark + query, body
         return want
+
+    @property
+    def outage_limit(self) -> float:
+        """How much longer than its wait an acquisition may take if no node responds."""
+        return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
 
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""

@@ -48,7 +48,7 @@ class _Withdrawal(_Job):
 
     def release_if_granted(self, answer: "dict | Exception") -> None:
         if isinstance(answer, dict) and "lease" in answer:
-            messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], 0)
+            messages = _release_messages(self.want.narrowed(answer).names, _tokens_of(answer), answer["lease"], False)
             self.start_part("call", _Release(self.engine, messages, _CALL_TIMEOUT, self.finish))
         else:
             self.finish(answer)

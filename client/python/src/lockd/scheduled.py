@@ -1,0 +1,109 @@
+"""The rules of Client.run_job: what it asks for, what it reports, and which refusals are errors."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Callable, Mapping
+
+from .call import _Call
+from .clock import _clock
+from .errors import JobBlocked, LockdError, LockHeld
+from .job import _CallerJob
+from .messages import _Message, _route
+from .release import _report_members
+from .settings import _MAX_JOB_OUTAGE, _NO_ANSWER_TIMEOUT
+from .want import _Want, _check_seconds
+
+if TYPE_CHECKING:
+    from .client import Client
+    from .grant import _Grant
+
+
+def _job_want(
+    client: Client, name: str, hold: float, max_outage: "float | None", ttl: "float | None", owner: "str | None",
+    metadata: "Mapping[str, str] | None",
+) -> _Want:
+    _check_seconds("hold", hold)
+    if hold <= 0:
+        raise ValueError("a job needs a hold of more than 0 seconds, or a host that starts later would run it again")
+    if max_outage is None:
+        # The other half is for hosts that start late: the end of their wait must still fall into this run's hold.
+        max_outage = min(max(hold / 2, _NO_ANSWER_TIMEOUT), _MAX_JOB_OUTAGE)
+    want = _Want(client, [name], wait=0, hold=hold, max_outage=max_outage, ttl=ttl, owner=owner, metadata=metadata)
+    want.is_job = True
+    return want
+
+
+def _record_return(grant: "_Grant") -> None:
+    """Report a job whose function has returned. Raise LockLost if it has not had the lock to its end."""
+    grant.check()
+    grant._job_report = {"exit_status": 0, **grant._report}
+
+
+def _record_failure(grant: "_Grant", error: BaseException, is_retryable: bool) -> None:
+    """Report the type of an error, because its text can contain secrets."""
+    grant._job_report = _report_members(1, type(error).__name__)
+    if not isinstance(error, Exception) or grant._client._is_closed:  # the program wants to stop
+        grant.end_patience()
+    elif is_retryable and not grant.lost:
+        grant._hold_until = 0
+
+
+class _RefusalCheck(_CallerJob):
+    """Finds out why a job was refused. Its outcome is None if another run has the lock or has succeeded."""
+
+    def __init__(self, client: Client, want: _Want, refusal: LockHeld, on_done: "Callable[[Any], object]") -> None:
+        super().__init__(client, on_done)
+        self.want = want
+        self.refusal = refusal
+        self.opens_at = time.time() + refusal._closed_for
+
+    def start(self) -> None:
+        silent = next(filter(_is_silent, self.refusal.holders), None)
+        if silent:
+            self.block('its holder "%s" has been silent for %d seconds: it is dead or cut off, and may still be working'
+                       % (silent["owner"], silent["heard_ms"] / 1000))
+        elif self.refusal._closed_for and not self.refusal.holders:
+            self.read_history()
+        else:
+            self.finish(None)
+
+    def read_history(self) -> None:
+        timeout = min(self.want.outage_limit, _NO_ANSWER_TIMEOUT)
+        silence = LockdError("no node has answered in time")
+        self.set_timer("end", _clock() + timeout, lambda: self.handle_history(silence), is_patient=True)
+        message = _Message(_route(*self.want.names[0], "/history"), namespace=self.want.namespace)
+        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(self.handle_history)))
+
+    def handle_history(self, history: "dict | Exception") -> None:
+        opening = time.strftime("the lock opens at %Y-%m-%dT%H:%M:%SZ", time.gmtime(self.opens_at))
+        if isinstance(history, dict) and "holds" not in history:
+            history = LockdError("the response is no history; check the proxy")
+        if isinstance(history, LockdError) and history.code == "not_found":  # an older node keeps none
+            self.finish(None)
+        elif isinstance(history, Exception):
+            self.block("%s; cannot read how its last run ended: %s" % (opening, history))
+        elif history["holds"] and _has_failed(history["holds"][0]):
+            self.block("%s; %s" % (_describe_failure(history["holds"][0]), opening))
+        else:
+            self.finish(None)
+
+    def block(self, why: str) -> None:
+        problem = {"code": "job_blocked", "holders": self.refusal.holders}
+        self.finish(JobBlocked("job %s did not run: %s" % (self.want.description, why), problem, 409))
+
+
+def _is_silent(holder: "dict[str, Any]") -> bool:
+    """Report whether an exclusive holder is known to have sent nothing for longer than its TTL."""
+    return holder.get("mode") == "exclusive" and 0 < holder.get("ttl_ms", 0) < holder.get("heard_ms", 0)
+
+
+def _has_failed(hold: "dict[str, Any]") -> bool:
+    return hold["end"] != "released" or bool(hold.get("exit_status"))
+
+
+def _describe_failure(hold: "dict[str, Any]") -> str:
+    end = "failed with status %d" % hold["exit_status"] if hold.get("exit_status") else hold["end"]
+    if hold.get("reason"):
+        end += ": " + hold["reason"]
+    return '"%s" ran at %s (%s)' % (hold["owner"], hold["acquired_at"], end)
