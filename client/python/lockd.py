@@ -113,6 +113,7 @@ _MAX_SPARES = 8  # waits with a second request
 _MANY_WAITS = _MAX_WAITS_PER_LOCK + 8
 _MAX_SHORT_REQUESTS = 32
 _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the group of one namespace has no leader
+_MAX_LONG_WITHDRAWALS = 4  # for each namespace: see _Withdrawal
 _MAX_BRIEF_TERMS = 3
 _MAX_HINTS = 1024  # namespaces whose leader is remembered
 _MAX_IDLE = 64  # connections, of all clients
@@ -362,7 +363,7 @@ class Client:
         self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False, rank: "int | None" = None,
+        hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -388,13 +389,16 @@ class Client:
         ttl and owner replace those of the client. metadata is shown to others with the lock.
         hold     is how many seconds after the grant others get the lock at the earliest, even if it is
                  released or the process crashes. With wait=0, a job that every replica starts at
-                 about the same time runs once.
+                 about the same time runs once: see run_job.
+        max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
+                 as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
+                 withdrawn, and the release completed, in the background. It does not limit wait=None.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -406,7 +410,7 @@ class Client:
         limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False, rank: "int | None" = None,
+        hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
@@ -416,7 +420,7 @@ class Client:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 
@@ -867,7 +871,8 @@ class Lock:
         """Set how the work has ended, for the lock's history. The release sends it, also at the end of a block.
 
         exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
-        or an exception, which everybody who may read the lock sees. The last call before the release counts.
+        or an exception, which everybody who may read the lock sees. The last call before the release counts. After
+        a loss that the client has noticed, 0 becomes 124.
         """
         getattr(self._local, "grant", self._grant).report(exit_status, reason)
 
@@ -1835,6 +1840,7 @@ class _Engine:
         self.spares = _Gates(self.loop, _MAX_SPARES)
         self.lines = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS_PER_LINE))
         self.short_requests = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS))
+        self.long_withdrawals = _Gates(self.loop, _MAX_LONG_WITHDRAWALS)
         self.supersede_turns = _Gates(self.loop, 1)
         self.supersede_lines = {}  # by the name of a lock
         self.many_waits = bound(_MANY_WAITS)
@@ -2295,6 +2301,11 @@ class _Want:
         """How much longer than its wait an acquisition may take if no node responds."""
         return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
 
+    @property
+    def time_saved(self) -> float:
+        """How much earlier than usual the call gives up in an outage."""
+        return max(_NO_ANSWER_TIMEOUT - self.outage_limit, 0)
+
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
         if not self.is_any:
@@ -2444,6 +2455,8 @@ class _Wait(_CallerJob):
         if isinstance(outcome, _CutShort):
             # Before the withdrawal has ended, a try could be refused because of the call's own grant.
             self.acquisition.on_settled.append(self.guarded(self.try_after_withdrawal))
+            if self.want.time_saved:
+                self.set_timer("end", self.end + self.want.outage_limit, self.time_out)
             return
         if isinstance(outcome, Exception):
             self.finish(outcome)
@@ -2453,6 +2466,7 @@ class _Wait(_CallerJob):
         self.finish(self.grant)
 
     def try_after_withdrawal(self) -> None:
+        self.set_part("end", None)
         on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
         self.attempt(_WaitPlan(self.end, self.end), on_done)
 
@@ -2660,10 +2674,12 @@ class _Acquisition(_Job):
         self.send_in_turn()
 
     def time_out(self) -> None:
-        if self.plan.request_wait == 0 and self.is_only_queued(self.node_failures):
+        if self.plan.request_wait == 0 and not self.want.time_saved and self.is_only_queued(self.node_failures):
             self.set_timer("timeout", _clock() + _TICK, self.time_out, is_patient=True)
-        else:
-            self.give_up(self.refusal or self.describe_silence())
+            return
+        if self.want.time_saved and self.open_requests:
+            self.open_requests[0].note_silence()  # it ends before its own timeout, which would move later calls on
+        self.give_up(self.refusal or self.describe_silence())
 
     def send_in_turn(self) -> None:
         if self.plan.request_wait > 0 or self.open_requests:
@@ -2689,6 +2705,8 @@ class _Acquisition(_Job):
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
+        if self.want.max_outage and plan.request_wait == 0 and not self.open_requests:
+            second_at = min(second_at, now + self.want.max_outage / 2)  # one node that hangs is no outage
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
         self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
         if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:
@@ -2869,20 +2887,35 @@ class _Acquisition(_Job):
 # ---- withdrawal.py: Withdraws an acquisition that was given up.
 
 class _Withdrawal(_Job):
-    """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed."""
+    """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed.
+
+    If the caller has left early, its withdrawal lasts that much longer, so that it covers the same outages. Such
+    callers can come at any rate, so only a few of their withdrawals send requests, while the others wait in memory.
+    """
 
     def __init__(self, engine: _Engine, want: _Want, message: _Message, on_done: "Callable[[Any], object]") -> None:
         super().__init__(engine, on_done)
         self.want = want
         self.message = message
+        self.end = _clock() + want.time_saved + _WITHDRAW_TIMEOUT
 
     def start(self) -> None:
+        if not self.want.time_saved:
+            self.withdraw()
+            return
+        self.set_timer("end", self.end, lambda: self.finish(LockdError("no node has answered in time")))
+        self.set_part("gate", self.engine.long_withdrawals.enter(self.want.namespace, self.guarded(self.withdraw)))
+
+    def withdraw(self) -> None:
+        self.set_part("end", None)
         self.call(self.message._replace(path=_with_query(self.message.path, ["cancel=true"])), self.handle_withdrawal)
 
     def call(self, message: _Message, method: Callable) -> None:
-        self.start_part("call", _Call(self.engine, message, _WITHDRAW_TIMEOUT, self.guarded(method)))
+        timeout = max(self.end - _clock(), _WITHDRAW_TIMEOUT)
+        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(method)))
 
     def handle_withdrawal(self, answer: "dict | Exception") -> None:
+        self.set_part("gate", None)
         # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
         if isinstance(answer, LockdError) and not answer._is_retryable and not self.want.supersedes:
             without_wait = self.want.message(self.message.key, 0)

@@ -92,6 +92,7 @@ class Client:
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
         any: bool = ...,
+        max_outage: float | None = ...,
     ) -> Lock:
         ...
 
@@ -113,6 +114,7 @@ class Client:
         metadata: Mapping[str, str] | None = ...,
         hold: float = ...,
         any: bool = ...,
+        max_outage: float | None = ...,
     ) -> Mutex:
         ...
 

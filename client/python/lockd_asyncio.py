@@ -110,6 +110,7 @@ class Client:
         metadata: Mapping[str, str] | None = None,
         hold: float = 0,
         any: bool = False,
+        max_outage: float | None = None,
     ) -> AsyncContextManager[Lock]:
         """Return a context manager for one async with statement, which holds a lock or several at once.
 
@@ -117,11 +118,12 @@ class Client:
 
         If the lock is lost, the task is cancelled, and the statement raises LockLost in place of that CancelledError.
         The statement never completes before the release, which delays a cancellation by about 10 seconds if no node
-        responds.
+        responds, or by a shorter max_outage.
         """
         return _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            max_outage=max_outage,
         ))
 
     async def acquire(
@@ -140,6 +142,7 @@ class Client:
         metadata: Mapping[str, str] | None = None,
         hold: float = 0,
         any: bool = False,
+        max_outage: float | None = None,
         on_lost: Callable[[HeldLock], object] | None = None,
     ) -> HeldLock:
         """Return a lock that is held until its release, or until the client is closed.
@@ -150,6 +153,7 @@ class Client:
         block = _Block(self, functools.partial(
             lockd._Want, self._blocking, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots,
             any=any, pool=pool, supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            max_outage=max_outage,
         ))
         return await block.acquire(on_lost)
 

@@ -72,6 +72,13 @@ for reason in "a\udcffb\ud83d", b"a\xffb\n", " " * 5000 + "late", "", "\U0001f60
 *short, long = [reason for _, reason in reports("reason")]
 say(ascii(short), long == "\U0001f600" * 63 + "\u2026")
 `, []string{`['a\ufffdb\ufffd', 'a\ufffdb', 'late', None] True`}},
+		{"no success after a known loss", `
+with contextlib.suppress(lockd.LockLost), client.lock("taken", "kept") as l:
+    with client._changed:
+        l._grant._apply_renewal(0, 0, {"lost": [{"reason": "forced"}]})
+    l.report(0)
+say(reports("kept"))
+`, []string{"[(124, 'a lock was lost')]"}},
 		{"asyncio", `
 async def main():
     async with lockd_asyncio.Client(ttl=3600) as client:

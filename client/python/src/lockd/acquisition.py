@@ -70,10 +70,12 @@ class _Acquisition(_Job):
         self.send_in_turn()
 
     def time_out(self) -> None:
-        if self.plan.request_wait == 0 and self.is_only_queued(self.node_failures):
+        if self.plan.request_wait == 0 and not self.want.time_saved and self.is_only_queued(self.node_failures):
             self.set_timer("timeout", _clock() + _TICK, self.time_out, is_patient=True)
-        else:
-            self.give_up(self.refusal or self.describe_silence())
+            return
+        if self.want.time_saved and self.open_requests:
+            self.open_requests[0].note_silence()  # it ends before its own timeout, which would move later calls on
+        self.give_up(self.refusal or self.describe_silence())
 
     def send_in_turn(self) -> None:
         if self.plan.request_wait > 0 or self.open_requests:
@@ -99,6 +101,8 @@ class _Acquisition(_Job):
         # The other nodes have failed, and the place in the queue is about to be lost.
         stays_at_node = now >= self.handover_at and self.failed_at > self.open_requests[-1].sent_at
         second_at = math.inf if self.open_requests and not stays_at_node else plan.second_at(now)
+        if self.want.max_outage and plan.request_wait == 0 and not self.open_requests:
+            second_at = min(second_at, now + self.want.max_outage / 2)  # one node that hangs is no outage
         next_at = min(plan.successor_at(now, self.has_spare), second_at if may_have_two else math.inf)
         self.set_timer("next request", next_at, self.send_in_turn, is_patient=plan.request_wait == 0)
         if not may_have_two and "spare" not in self.parts and "second request" not in self.parts:

@@ -186,7 +186,7 @@ class Client:
         self, *names, wait=None, shared=False, limit=None, permits=None, on_lost=None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False, rank: "int | None" = None,
+        hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ):
         """Acquire a lock, or several at once, and return a Lock for a with statement.
 
@@ -212,13 +212,16 @@ class Client:
         ttl and owner replace those of the client. metadata is shown to others with the lock.
         hold     is how many seconds after the grant others get the lock at the earliest, even if it is
                  released or the process crashes. With wait=0, a job that every replica starts at
-                 about the same time runs once.
+                 about the same time runs once: see run_job.
+        max_outage replaces the 10 seconds after wait, and limits how long the release blocks. A short one, such
+                 as 0.5, keeps an outage from using up the threads of a web server. A late grant is then
+                 withdrawn, and the release completed, in the background. It does not limit wait=None.
 
         The lock is held when this call returns. Later with statements take it again, on the same terms.
         """
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
         )
         use = _next_operation(sys._getframe().f_back)
         if use == "GET_AWAITABLE":  # with a method __await__ to refuse this, libraries would take a Lock for awaitable
@@ -230,7 +233,7 @@ class Client:
         limit: "int | None" = None, permits: "int | None" = None, on_lost: "Callable[[Lock], object] | None" = None,
         slots: bool = False, pool: "Sequence[str] | None" = None, supersede: bool = False,
         ttl: "float | None" = None, owner: "str | None" = None, metadata: "Mapping[str, str] | None" = None,
-        hold: float = 0, any: bool = False, rank: "int | None" = None,
+        hold: float = 0, any: bool = False, rank: "int | None" = None, max_outage: "float | None" = None,
     ) -> "Mutex":
         """Return a Mutex, which acquires nothing until a with statement or a decorated function needs it.
 
@@ -240,7 +243,7 @@ class Client:
             raise ValueError("a mutex needs the name of a lock")
         want = _Want(
             self, names, wait=wait, shared=shared, limit=limit, permits=permits, slots=slots, pool=pool, any=any,
-            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank,
+            supersede=supersede, ttl=ttl, owner=owner, metadata=metadata, hold=hold, rank=rank, max_outage=max_outage,
         )
         return Mutex(self, want.description, functools.partial(Lock._take, self, want, on_lost, True), reentrant)
 

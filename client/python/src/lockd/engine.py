@@ -15,8 +15,8 @@ from .keepers import _Alarm, _Shortener
 from .renewer import _Renewer
 from .runtime import _Runtime
 from .settings import (
-    _MANY_WAITS, _MAX_SHORT_REQUESTS, _MAX_SHORT_REQUESTS_PER_LINE, _MAX_SPARES, _MAX_WAITS_PER_LOCK, _OUTAGE_DELAY,
-    _OUTAGE_INTERVAL,
+    _MANY_WAITS, _MAX_LONG_WITHDRAWALS, _MAX_SHORT_REQUESTS, _MAX_SHORT_REQUESTS_PER_LINE, _MAX_SPARES,
+    _MAX_WAITS_PER_LOCK, _OUTAGE_DELAY, _OUTAGE_INTERVAL,
 )
 from .threads import _Thread, _start_thread
 
@@ -42,6 +42,7 @@ class _Engine:
         self.spares = _Gates(self.loop, _MAX_SPARES)
         self.lines = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS_PER_LINE))
         self.short_requests = _Gates(self.loop, bound(_MAX_SHORT_REQUESTS))
+        self.long_withdrawals = _Gates(self.loop, _MAX_LONG_WITHDRAWALS)
         self.supersede_turns = _Gates(self.loop, 1)
         self.supersede_lines = {}  # by the name of a lock
         self.many_waits = bound(_MANY_WAITS)

@@ -143,7 +143,8 @@ class Lock:
         """Set how the work has ended, for the lock's history. The release sends it, also at the end of a block.
 
         exit_status is 0 for success, and anything but an integer from 0 to 255 becomes 255. reason is a short text,
-        or an exception, which everybody who may read the lock sees. The last call before the release counts.
+        or an exception, which everybody who may read the lock sees. The last call before the release counts. After
+        a loss that the client has noticed, 0 becomes 124.
         """
         getattr(self._local, "grant", self._grant).report(exit_status, reason)
 

@@ -45,6 +45,7 @@ _MAX_SPARES = 8  # waits with a second request
 _MANY_WAITS = _MAX_WAITS_PER_LOCK + 8
 _MAX_SHORT_REQUESTS = 32
 _MAX_SHORT_REQUESTS_PER_LINE = 24  # which leaves room for others while the group of one namespace has no leader
+_MAX_LONG_WITHDRAWALS = 4  # for each namespace: see _Withdrawal
 _MAX_BRIEF_TERMS = 3
 _MAX_HINTS = 1024  # namespaces whose leader is remembered
 _MAX_IDLE = 64  # connections, of all clients

@@ -104,6 +104,8 @@ class _Wait(_CallerJob):
         if isinstance(outcome, _CutShort):
             # Before the withdrawal has ended, a try could be refused because of the call's own grant.
             self.acquisition.on_settled.append(self.guarded(self.try_after_withdrawal))
+            if self.want.time_saved:
+                self.set_timer("end", self.end + self.want.outage_limit, self.time_out)
             return
         if isinstance(outcome, Exception):
             self.finish(outcome)
@@ -113,6 +115,7 @@ class _Wait(_CallerJob):
         self.finish(self.grant)
 
     def try_after_withdrawal(self) -> None:
+        self.set_part("end", None)
         on_done = self.handle_try_in_doubt if self.acquisition.may_have_grant else self.handle_outcome
         self.attempt(_WaitPlan(self.end, self.end), on_done)
 

@@ -94,6 +94,11 @@ class _Want:
         """How much longer than its wait an acquisition may take if no node responds."""
         return _NO_ANSWER_TIMEOUT if self.max_outage is None else self.max_outage
 
+    @property
+    def time_saved(self) -> float:
+        """How much earlier than usual the call gives up in an outage."""
+        return max(_NO_ANSWER_TIMEOUT - self.outage_limit, 0)
+
     def shuffled(self) -> "_Want":
         """Return what one wait asks for. In a fixed order, a broken first device would get every job."""
         if not self.is_any:

@@ -19,20 +19,35 @@ if TYPE_CHECKING:
 
 
 class _Withdrawal(_Job):
-    """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed."""
+    """Takes a key out of the queue, and gives up its grant. A proxy may hide that the requests were closed.
+
+    If the caller has left early, its withdrawal lasts that much longer, so that it covers the same outages. Such
+    callers can come at any rate, so only a few of their withdrawals send requests, while the others wait in memory.
+    """
 
     def __init__(self, engine: _Engine, want: _Want, message: _Message, on_done: "Callable[[Any], object]") -> None:
         super().__init__(engine, on_done)
         self.want = want
         self.message = message
+        self.end = _clock() + want.time_saved + _WITHDRAW_TIMEOUT
 
     def start(self) -> None:
+        if not self.want.time_saved:
+            self.withdraw()
+            return
+        self.set_timer("end", self.end, lambda: self.finish(LockdError("no node has answered in time")))
+        self.set_part("gate", self.engine.long_withdrawals.enter(self.want.namespace, self.guarded(self.withdraw)))
+
+    def withdraw(self) -> None:
+        self.set_part("end", None)
         self.call(self.message._replace(path=_with_query(self.message.path, ["cancel=true"])), self.handle_withdrawal)
 
     def call(self, message: _Message, method: Callable) -> None:
-        self.start_part("call", _Call(self.engine, message, _WITHDRAW_TIMEOUT, self.guarded(method)))
+        timeout = max(self.end - _clock(), _WITHDRAW_TIMEOUT)
+        self.start_part("call", _Call(self.engine, message, timeout, self.guarded(method)))
 
     def handle_withdrawal(self, answer: "dict | Exception") -> None:
+        self.set_part("gate", None)
         # Older nodes refuse the parameter. They have no supersede, with which one more acquire could cancel others.
         if isinstance(answer, LockdError) and not answer._is_retryable and not self.want.supersedes:
             without_wait = self.want.message(self.message.key, 0)
