@@ -92,8 +92,8 @@ export interface RequestOptions {
   /** Replaces the client's `ttlMs`. */
   ttlMs?: number;
   /**
-   * Nobody else gets the lock sooner than this after the grant, even if it is released or the process crashes. With
-   * `ifAvailable`, a job that every replica starts at about the same time runs once. At most 24 hours.
+   * Nobody else gets the lock sooner than this after the grant, even if it is released or the process crashes. At most
+   * 24 hours. For a scheduled job, use `runJob`.
    */
   holdMs?: number;
 }
@@ -106,6 +106,32 @@ export interface LeadOptions {
   /** Replaces the client's `owner`. */
   owner?: string;
   /** Replaces the client's `ttlMs`. */
+  ttlMs?: number;
+}
+
+export interface JobOptions {
+  /**
+   * No other run starts sooner than this after the grant, even if the job ends or the process crashes. Choose more than
+   * the hosts' starts can differ, and less than the job's period. At most 24 hours.
+   */
+  holdMs: number;
+  /** Gives up the rest of the hold if the job throws, unless it was cancelled or has lost the lock. */
+  retryable?: boolean;
+  /**
+   * How long to wait for the cluster, at the start and again at the release. Less than 10 seconds counts as 10.
+   * Default: half of `holdMs`, but at most 5 minutes.
+   */
+  maxOutageMs?: number;
+  /**
+   * Cancels the job: `lock.signal` aborts, and the run is a failure even if the job then returns. It also ends the wait
+   * for the cluster, except for 10 seconds at the release.
+   */
+  signal?: AbortSignal;
+  /** Shown to others with the lock. */
+  metadata?: Record<string, string>;
+  /** Replaces the client's `owner`. */
+  owner?: string;
+  /** Replaces the client's `ttlMs`. A job that can outlast its hold needs one that outlasts an outage. */
   ttlMs?: number;
 }
 
@@ -138,7 +164,7 @@ export interface Lock {
   readonly signal: AbortSignal;
   /**
    * Sets how the work has ended, for the lock's history. The release sends it, also after a callback. The last call
-   * before the release counts.
+   * before the release counts. If the client knows by then that one of the locks is lost, 0 becomes 124.
    * @param exitStatus 0 for success. Anything but an integer from 0 to 255 becomes 255, also the null of a child
    * process that a signal has killed. undefined reports no status.
    * @param reason A short text, or an error, which everybody who may read the lock sees.
@@ -166,6 +192,8 @@ export interface Holder {
   expires_in_ms?: number;
   /** The time since the holder's last sign of life. */
   heard_ms?: number;
+  /** The holder's TTL. After a longer silence, it is dead or cut off. */
+  ttl_ms?: number;
 }
 
 export interface Waiter {
@@ -238,6 +266,19 @@ export class Client {
   acquire(names: Names, options?: RequestOptions & { ifAvailable?: false }): Promise<HeldLock>;
   acquire(names: Names, options: RequestOptions): Promise<HeldLock | null>;
 
+  /**
+   * Runs a scheduled job on one of the hosts that start it, and records how it has ended in the lock's history. It
+   * waits for the cluster, but for no holder.
+   *
+   * Resolves to true if the job has run; an unconfirmed release is only a warning. Resolves to false if another run has
+   * the lock or has succeeded. Otherwise it rejects: with the job's error, the reason of a cancellation, a
+   * LockLostError, a JobBlockedError, or the LockdError of an outage.
+   *
+   * The job must return a promise of all its work. If it throws, the history gets the status 1 and the error's class,
+   * but not its message. A failure that the job has given to `lock.report` is recorded instead, also if it returns.
+   */
+  runJob(name: string, options: JobOptions, job: (lock: Lock) => unknown): Promise<boolean>;
+
   /** Returns who holds a lock and who waits for it. Rejects if no node responds within 10 seconds. */
   state(name: string, options?: { signal?: AbortSignal }): Promise<LockState>;
 
@@ -265,7 +306,10 @@ export class Client {
 /** A refusal by the cluster, or a failure to reach it. */
 export class LockdError extends Error {
   constructor(message: string, details?: { code?: string; status?: number; cause?: unknown });
-  /** The REST API's error code, "lock_lost" or "client_closed". It is "" for a response that is not from lockd. */
+  /**
+   * The REST API's error code, "lock_lost", "job_blocked" or "client_closed". It is "" for a response that is not from
+   * lockd.
+   */
   readonly code: string;
   /** The HTTP status, or 0 if there was no response. */
   readonly status: number;
@@ -273,9 +317,19 @@ export class LockdError extends Error {
 
 /** Others held the lock until `waitMs` was over. */
 export class LockHeldError extends LockdError {
-  constructor(message: string, holders?: Holder[]);
+  constructor(message: string, holders?: Holder[], closedForMs?: number);
   /** Empty during a lock-delay. */
   readonly holders: Holder[];
+  /** The rest of a lock-delay, or 0. */
+  readonly closedForMs: number;
+}
+
+/**
+ * `runJob` did not run the job, and no other run is known to do the work: the last one has failed, its end cannot be
+ * read, or the holder has been silent for longer than its TTL. Such a holder may still be working.
+ */
+export class JobBlockedError extends LockdError {
+  constructor(message: string, cause?: unknown);
 }
 
 /** The lock was taken away or not renewed in time. If the callback threw another error, that is the `cause`. */

@@ -6,7 +6,7 @@ const { now } = require("./clock");
 const { LockdError, LockLostError } = require("./errors");
 const { Failure, FailureLog } = require("./failure");
 const { Grant } = require("./grant");
-const { CALL_TIMEOUT_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
+const { CALL_TIMEOUT_MS, MAX_UNCONFIRMED_MS, MIN_PAUSE_MS, isServed, pauseAfter } = require("./retry");
 const { setPatientTimeout } = require("./timers");
 const { withdraw } = require("./withdraw");
 
@@ -16,8 +16,6 @@ const { withdraw } = require("./withdraw");
 
 // How long a bounded wait continues after its end if no node responds.
 const NO_RESPONSE_MS = 10000;
-// Well below the two minutes for which a cluster remembers that a key was superseded.
-const MAX_UNCONFIRMED_MS = 90000;
 // Ends a wait whose time is over while its request is probably in the queue, so that no refusal names the holders.
 const CUT_SHORT = Symbol("cut short");
 // The pause between retries once the successor of a waiting request is due.
@@ -61,6 +59,8 @@ class Acquisition {
     this.refusal = null;
     /** Until when the key was certainly not superseded. */
     this.confirmedAt = now();
+    /** Until when the cluster certainly remembers a grant whose response was lost. */
+    this.keyKnownUntil = Infinity;
     this.log = new FailureLog();
     this.failuresInRow = 0;
     /** When a node last failed. */
@@ -287,6 +287,13 @@ class Acquisition {
    */
   handleFailure(failure, sentAt) {
     const isHeld = failure.code === "lock_held";
+    if (isHeld && this.mayBeForgottenGrant(failure)) {
+      this.giveUp(doubtRefusal(failure.toError(this.action)), true);
+      return;
+    }
+    if (failure.mayBeDone) {
+      this.keyKnownUntil = Math.min(this.keyKnownUntil, sentAt + MAX_UNCONFIRMED_MS);
+    }
     if (isHeld) {
       this.refusal = failure;
       this.servedAt = now();
@@ -324,6 +331,19 @@ class Acquisition {
     } else {
       this.planRetry(failure, now() - sentAt > CALL_TIMEOUT_MS);
     }
+  }
+
+  /**
+   * Reports whether a try was refused because of a holder that may be the call itself. If the response to a grant is
+   * lost, and the host is then cut off for minutes, the cluster forgets the key. A job that took the refusal at its
+   * word would run on no host, and say nothing.
+   * @private
+   * @param {Failure} refusal
+   * @returns {boolean}
+   */
+  mayBeForgottenGrant({ problem: { holders = [] } }) {
+    const { waitMs, owner } = this.want;
+    return waitMs === 0 && now() >= this.keyKnownUntil && holders.some((holder) => holder.owner === owner);
   }
 
   /**
@@ -427,4 +447,13 @@ function lineOfTry(want) {
   return `${want.locks[0].namespace}/acquire`;
 }
 
-module.exports = { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry };
+/**
+ * @param {LockdError} refusal which the call's own grant may have caused
+ * @returns {LockdError}
+ */
+function doubtRefusal(refusal) {
+  const doubt = "a response may have been lost, so the holder may be this call";
+  return new LockdError(`${refusal.message}; ${doubt}`, { code: "outcome_unknown" });
+}
+
+module.exports = { Acquisition, CUT_SHORT, NO_RESPONSE_MS, doubtRefusal, lineOfTry };

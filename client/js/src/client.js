@@ -1,6 +1,7 @@
 "use strict";
 
 const { LockHeldError } = require("./errors");
+const { checkJob, runJob } = require("./job");
 const { lead } = require("./lead");
 const { CLIENT_OPTIONS, LEAD_OPTIONS, REQUEST_OPTIONS, STATE_OPTIONS, checkOptions } = require("./options");
 const { runInScope } = require("./scope");
@@ -101,6 +102,18 @@ class Client {
     checkOptions(options, LEAD_OPTIONS);
     const session = this[SESSION];
     return session.run(options.signal, (signal) => lead(session, name, options, callback, signal));
+  }
+
+  /**
+   * @param {string} name
+   * @param {import("../lockd").JobOptions} options
+   * @param {(lock: Lock) => unknown} job
+   * @returns {Promise<boolean>}
+   */
+  async runJob(name, options, job) {
+    checkJob(name, options, job);
+    const session = this[SESSION];
+    return session.run(options.signal, (signal) => runJob(session, name, options, job, signal));
   }
 
   /** @returns {Promise<void>} */

@@ -18,11 +18,24 @@ class LockHeldError extends LockdError {
   /**
    * @param {string} message
    * @param {import("../lockd").Holder[]} [holders]
+   * @param {number} [closedForMs]
    */
-  constructor(message, holders = []) {
+  constructor(message, holders = [], closedForMs = 0) {
     super(message, { code: "lock_held", status: 409 });
     this.name = "LockHeldError";
     this.holders = holders;
+    this.closedForMs = closedForMs;
+  }
+}
+
+class JobBlockedError extends LockdError {
+  /**
+   * @param {string} message
+   * @param {unknown} [cause]
+   */
+  constructor(message, cause) {
+    super(message, { code: "job_blocked", status: 409, cause });
+    this.name = "JobBlockedError";
   }
 }
 
@@ -65,4 +78,6 @@ function messageOf(error) {
   return error instanceof Error ? error.message : String(error);
 }
 
-module.exports = { LockdError, LockHeldError, LockLostError, SupersededError, ClientClosedError, messageOf };
+module.exports = {
+  LockdError, LockHeldError, LockLostError, JobBlockedError, SupersededError, ClientClosedError, messageOf,
+};

@@ -74,7 +74,8 @@ class Failure {
    */
   toError(action) {
     if (this.code === "lock_held") {
-      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, this.problem.holders);
+      const { holders, closed_for_ms: closedForMs } = this.problem;
+      return new LockHeldError(`${action}: ${describeHolders(this.problem)}`, holders, closedForMs);
     }
     if (this.code === "superseded") {
       const successor = this.problem.superseded_by;

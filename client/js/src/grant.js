@@ -30,6 +30,7 @@ const { reportMembers } = require("./report");
  * @property {number} ttlMs
  * @property {number} holdMs
  * @property {number} waitMs
+ * @property {number} maxOutageMs how long a job waits for the cluster, at its start and its release; otherwise 0
  */
 
 /** The locks of one call, with their one-shot lease and their deadline. */
@@ -173,7 +174,9 @@ class Grant {
     const slots = Object.freeze(this.slots);
     const resources = Object.freeze(this.resources);
     const report = (/** @type {unknown} */ exitStatus, /** @type {unknown} */ reason) => {
-      this.report = reportMembers(exitStatus, reason);
+      if (!this.isFinished) {
+        this.report = reportMembers(exitStatus, reason);
+      }
     };
     const lock = {
       name: names[0], names, mode: this.want.mode, token: tokens[0], tokens,

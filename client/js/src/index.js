@@ -1,7 +1,11 @@
 "use strict";
 
 const { Client } = require("./client");
-const { LockdError, LockHeldError, LockLostError, SupersededError, ClientClosedError } = require("./errors");
+const {
+  LockdError, LockHeldError, LockLostError, JobBlockedError, SupersededError, ClientClosedError,
+} = require("./errors");
 
 // Node finds the names for `import` only in a plain object literal.
-module.exports = { Client, LockdError, LockHeldError, LockLostError, SupersededError, ClientClosedError };
+module.exports = {
+  Client, LockdError, LockHeldError, LockLostError, JobBlockedError, SupersededError, ClientClosedError,
+};

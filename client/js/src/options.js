@@ -79,6 +79,17 @@ const REQUEST_OPTIONS = {
 /** @type {Record<keyof import("../lockd").LeadOptions, Rule>} */
 const LEAD_OPTIONS = { signal, metadata, owner: text, ttlMs };
 
+/** @type {Record<keyof import("../lockd").JobOptions, Rule>} */
+const JOB_OPTIONS = {
+  holdMs: [(value) => typeof value === "number" && value >= 1 && value <= DAY_MS, `from 1 to ${DAY_MS}`],
+  maxOutageMs: [(value) => typeof value === "number" && value > 0, "a positive number of milliseconds"],
+  retryable: flag,
+  signal,
+  metadata,
+  owner: text,
+  ttlMs,
+};
+
 const STATE_OPTIONS = { signal };
 
 /**
@@ -141,4 +152,6 @@ function parseName(name) {
   return { namespace, lock };
 }
 
-module.exports = { CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, STATE_OPTIONS, checkOptions, modeOf, parseName };
+module.exports = {
+  CLIENT_OPTIONS, REQUEST_OPTIONS, LEAD_OPTIONS, JOB_OPTIONS, STATE_OPTIONS, checkOptions, modeOf, parseName,
+};

@@ -1,9 +1,9 @@
 "use strict";
 
-const { Acquisition, CUT_SHORT, NO_RESPONSE_MS, lineOfTry } = require("./acquire");
+const { Acquisition, CUT_SHORT, NO_RESPONSE_MS, doubtRefusal, lineOfTry } = require("./acquire");
 const { seatOf } = require("./any");
 const { now } = require("./clock");
-const { LockdError, LockHeldError } = require("./errors");
+const { LockHeldError } = require("./errors");
 const { FailureLog } = require("./failure");
 const { withTimeout } = require("./signals");
 const { WaitPlan } = require("./wait-plan");
@@ -21,7 +21,7 @@ async function acquireInTurn(environment, want, signal) {
   const { crowd } = environment.transport;
   const end = now() + want.waitMs;
   if (want.waitMs === 0) {
-    return tryInTurn(environment, want, end, signal);
+    return tryInTurn(environment, want, end + Math.max(want.maxOutageMs - NO_RESPONSE_MS, 0), signal);
   }
   const seatName = seatOf(want);
   const seat = seatName === null ? null : crowd.seats.enter(seatName);
@@ -47,11 +47,7 @@ async function acquireInTurn(environment, want, signal) {
       }
       const failure = await acquisition.withdrawal; // or the try could be refused because of the call's own grant
       return tryInTurn(environment, want, end, signal).catch((error) => {
-        if (failure && error instanceof LockHeldError) {
-          const doubt = "a response may have been lost, so the holder may be this call";
-          throw new LockdError(`${error.message}; ${doubt}`, { code: "outcome_unknown" });
-        }
-        throw error;
+        throw failure && error instanceof LockHeldError ? doubtRefusal(error) : error;
       });
     });
   } finally {

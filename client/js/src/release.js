@@ -1,73 +1,157 @@
 "use strict";
 
 const { randomUUID } = require("node:crypto");
+const { Cancellation } = require("./cancellation");
 const { now } = require("./clock");
+const { LockdError } = require("./errors");
 const { FailureLog } = require("./failure");
-const { sendWithin } = require("./retry");
+const { MAX_UNCONFIRMED_MS, sendWithin } = require("./retry");
+const { link } = require("./signals");
+const { setPatientTimeout } = require("./timers");
+
+/** @typedef {import("./cancellation").Signal} Signal */
+/** @typedef {import("./transport").Request} Request */
 
 // Between these bounds, a release is retried until the lease is about to expire anyway.
 const MIN_TIMEOUT_MS = 1000;
 const MAX_TIMEOUT_MS = 10000;
+// Replaces a success. The status is the one of lockd run after a loss.
+const LOSS_REPORT = { exit_status: 124, reason: "a lock was lost" };
 
 /**
  * Releases a grant, and marks it as lost if the cluster had already ended it. The key makes a retry succeed if the
  * first response is lost.
  * @param {import("./transport").Transport} transport
  * @param {import("./grant").Grant} grant
- * @returns {Promise<import("./errors").LockdError | null>} why the release is unconfirmed; the lease then expires
+ * @param {Signal} [patience] allows the want's maxOutageMs until it aborts, which does not prevent the release
+ * @returns {Promise<LockdError | null>} why the release is unconfirmed; the lease then expires
  */
-function release(transport, grant) {
-  if (grant.isLeaseGone) {
-    return Promise.resolve(null);
-  }
-  const sends = buildRequests(grant).map((request) => send(transport, grant, request, grant.report));
-  return sends.length === 1 ? sends[0] : Promise.all(sends).then((problems) => problems.find(Boolean) || null);
+function release(transport, grant, patience) {
+  return grant.isLeaseGone ? Promise.resolve(null) : new Release(transport, grant, patience).run();
 }
 
-/**
- * Names go in the body or the query, where no proxy changes them. Only the route for one lock has a lock-delay.
- * @param {import("./grant").Grant} grant
- * @returns {import("./transport").Request[]}
- */
-function buildRequests({ lease, locks, holdUntil }) {
-  const delayMs = Math.ceil(holdUntil - now());
-  if (delayMs <= 0) {
-    const [path, body] = ["/v1/multilock/release", { lease, locks }];
-    return [{ path, namespace: locks[0].namespace, key: randomUUID(), body, isFromHolder: true }];
+/** The requests that release one grant. */
+class Release {
+  /**
+   * @param {import("./transport").Transport} transport
+   * @param {import("./grant").Grant} grant
+   * @param {Signal} [patience]
+   */
+  constructor(transport, grant, patience) {
+    this.transport = transport;
+    this.grant = grant;
+    this.patience = patience;
+    this.action = `release ${grant.want.names.join(", ")}`;
+    this.beganAt = now();
+    this.timeoutMs = Math.min(Math.max(grant.deadline - this.beganAt, MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
+    /** A cluster without a majority expires no lease, so even a late release can record how a job has ended. */
+    this.maxOutageMs = patience && !grant.lost ? grant.want.maxOutageMs : 0;
   }
-  return locks.map(({ namespace, lock, token }) => ({
-    path: `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/release?lock=${encodeURIComponent(lock)}`,
-    namespace, key: randomUUID(), body: { lease, token, lock_delay: `${delayMs}ms` }, isFromHolder: true,
-  }));
-}
 
-/**
- * @param {import("./transport").Transport} transport
- * @param {import("./grant").Grant} grant
- * @param {import("./transport").Request} request
- * @param {import("./report").Report | null} report
- * @returns {Promise<import("./errors").LockdError | null>}
- */
-async function send(transport, grant, request, report) {
-  const action = `release ${grant.want.names.join(", ")}`;
-  const timeoutMs = Math.min(Math.max(grant.deadline - now(), MIN_TIMEOUT_MS), MAX_TIMEOUT_MS);
-  const whole = report ? { ...request, body: { ...request.body, ...report } } : request;
-  const outcome = await sendWithin(transport, whole, timeoutMs);
-  if (outcome instanceof FailureLog) {
-    return outcome.toError(action);
+  /** @returns {Promise<LockdError | null>} */
+  async run() {
+    const { grant } = this;
+    if (this.maxOutageMs > this.timeoutMs) {
+      await this.awaitCluster();
+    }
+    const report = grant.lost && grant.report?.exit_status === 0 ? LOSS_REPORT : grant.report;
+    const problems = await Promise.all(this.buildRequests().map((request) => this.send(request, report)));
+    return problems.find(Boolean) || null;
   }
-  const { failure, body } = outcome;
-  if (failure && !failure.isEnded) {
-    // An older node refuses any report, and a proxy may refuse its text. The key stays, because another node may have
-    // carried out an earlier copy.
-    return report ? send(transport, grant, request, null) : failure.toError(action);
+
+  /**
+   * A release that is sent into an outage can wait in a socket or in a leader's log. It is then applied minutes later,
+   * and its lock-delay lengthens the hold by those minutes. A keepalive can wait for the cluster without that harm.
+   * Its outcome does not matter, because the release reveals a loss too.
+   * @private
+   */
+  async awaitCluster() {
+    const { lease, locks } = this.grant;
+    const [path, body] = ["/v1/multilock/keepalive", { lease, locks }];
+    const request = { path, namespace: locks[0].namespace, body, isFromHolder: true };
+    await sendWithin(this.transport, request, this.maxOutageMs - this.timeoutMs, this.patience);
   }
-  const wasEnded = failure !== null || (Array.isArray(body.not_held) && body.not_held.length > 0);
-  // After the deadline, the lease may simply have expired while the release was being retried.
-  if (wasEnded && now() < grant.deadline) {
-    grant.lose("it was taken away before its release", true);
+
+  /**
+   * Names go in the body or the query, where no proxy changes them. Only the route for one lock has a lock-delay.
+   * @private
+   * @returns {Request[]}
+   */
+  buildRequests() {
+    const { lease, locks, holdUntil } = this.grant;
+    if (holdUntil <= now()) {
+      const [path, body] = ["/v1/multilock/release", { lease, locks }];
+      return [{ path, namespace: locks[0].namespace, key: randomUUID(), body, isFromHolder: true }];
+    }
+    return locks.map(({ namespace, lock, token }) => ({
+      path: `/v1/namespaces/${encodeURIComponent(namespace)}/locks/-/release?lock=${encodeURIComponent(lock)}`,
+      namespace, key: randomUUID(), body: { lease, token }, isFromHolder: true,
+      currentMembers: () => ({ lock_delay: this.lockDelay() }),
+    }));
   }
-  return null;
+
+  /**
+   * A delay begins when the cluster applies it, so a retry asks only for the rest of the hold. Retries within one
+   * second have the same body.
+   * @private
+   * @returns {string | undefined}
+   */
+  lockDelay() {
+    const elapsedMs = Math.floor((now() - this.beganAt) / 1000) * 1000;
+    const delayMs = Math.ceil(this.grant.holdUntil - this.beganAt) - elapsedMs;
+    return delayMs > 0 ? `${delayMs}ms` : undefined;
+  }
+
+  /**
+   * @private
+   * @param {Request} request
+   * @param {import("./report").Report | null} report
+   * @returns {Promise<LockdError | null>}
+   */
+  async send(request, report) {
+    const firstSentAt = now();
+    const outcome = await this.retry(report ? { ...request, body: { ...request.body, ...report } } : request);
+    if (outcome instanceof FailureLog) {
+      return outcome.toError(this.action);
+    }
+    const { failure, body } = outcome;
+    if (request.currentMembers && failure?.code === "idempotency_mismatch") {
+      return null; // only a success stores its key (R8), so a copy with a longer delay has released the lock
+    }
+    if (failure && !failure.isEnded) {
+      // An older node refuses any report, and a proxy may refuse its text. The key stays, because another node may have
+      // carried out an earlier copy.
+      return report ? this.send(request, null) : failure.toError(this.action);
+    }
+    const wasEnded = failure !== null || (Array.isArray(body.not_held) && body.not_held.length > 0);
+    if (!wasEnded) {
+      return null;
+    }
+    // After the deadline, the lease may simply have expired while the release was being retried. After a long retry,
+    // the cluster may have forgotten the key of a copy that succeeded.
+    if (now() < this.grant.deadline && now() - firstSentAt < MAX_UNCONFIRMED_MS) {
+      this.grant.lose("it was taken away before its release", true);
+      return null;
+    }
+    const problem = "the hold ended while no node was reachable, so the history may lack its status";
+    return this.maxOutageMs > 0 ? new LockdError(`${this.action}: ${problem}`, { code: "outcome_unknown" }) : null;
+  }
+
+  /**
+   * Retries a request for the usual time, and then for the rest of maxOutageMs while the patience lasts.
+   * @private
+   * @param {Request} request
+   * @returns {ReturnType<typeof sendWithin>}
+   */
+  async retry(request) {
+    const leftMs = this.beganAt + this.maxOutageMs - now();
+    if (leftMs <= this.timeoutMs) {
+      return sendWithin(this.transport, request, this.timeoutMs);
+    }
+    const overtime = new Cancellation();
+    const cancel = setPatientTimeout(() => link(this.patience, overtime), this.timeoutMs);
+    return sendWithin(this.transport, request, leftMs, overtime).finally(cancel);
+  }
 }
 
 module.exports = { release };

@@ -20,6 +20,8 @@ const HEDGE_DELAY_MS = 1000;
 // The first pause is short, because a waiter without a connection keeps its place in the queue only briefly.
 const MIN_PAUSE_MS = 50;
 const MAX_PAUSE_MS = 2000;
+/** Well below the two minutes for which a cluster remembers the outcome of an Idempotency-Key. */
+const MAX_UNCONFIRMED_MS = 90000;
 
 /**
  * Returns the pause after some failures in a row. It stays short until each node has had its turn, and its random part
@@ -160,5 +162,6 @@ async function sendWithin(transport, request, timeoutMs, signal) {
 }
 
 module.exports = {
-  CALL_TIMEOUT_MS, HEDGE_DELAY_MS, MIN_PAUSE_MS, isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin,
+  CALL_TIMEOUT_MS, HEDGE_DELAY_MS, MAX_UNCONFIRMED_MS, MIN_PAUSE_MS,
+  isServed, pauseAfter, sendHedged, sendUntilServed, sendWithin,
 };

@@ -104,7 +104,7 @@ class Session {
 
   /**
    * @param {import("../lockd").Names} nameOrNames
-   * @param {import("../lockd").RequestOptions} options
+   * @param {import("../lockd").RequestOptions & {maxOutageMs?: number}} options
    * @param {Signal} signal
    * @returns {Promise<Grant>} for hold
    */
@@ -121,11 +121,12 @@ class Session {
       throw new TypeError(`the option ${rank === undefined ? "supersede" : "rank"} needs a single lock`);
     }
     const { limit, permits, slots, pool, metadata, waitMs = options.ifAvailable ? 0 : Infinity } = options;
-    const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0 } = options;
+    const { owner = this.owner, ttlMs = this.ttlMs, holdMs = 0, maxOutageMs = 0 } = options;
     const want = {
       names, locks: names.map(parseName), mode: modeOf(options), limit, permits, owner, waitMs, supersede, rank,
       ttlMs: Math.round(ttlMs),
       holdMs: Math.round(holdMs),
+      maxOutageMs,
       slots: slots || undefined, // older nodes refuse the member even if it is false
       // Copies, because retries must have the same body.
       pool: pool && [...pool],
@@ -179,7 +180,7 @@ class Session {
     grant.finish();
     this.controllers.delete(grant.work);
     renewer.remove(grant);
-    const problem = await release(this.transport, grant);
+    const problem = await release(this.transport, grant, signal);
     if (problem) {
       this.warn(problem);
     }

@@ -18,6 +18,7 @@ const { setPatientTimeout } = require("./timers");
  * @typedef {object} Request
  * @property {string} path with the query
  * @property {object} [body] makes it a POST
+ * @property {() => object} [currentMembers] of the body, which are computed again for each retry
  * @property {string} [key] the Idempotency-Key
  * @property {string} [heldLeases] the ids of those that the caller of an acquire holds
  * @property {string} [namespace] that it concerns, or the first of several
@@ -211,7 +212,7 @@ class Transport {
         const clusterId = String(response.headers["lockd-cluster"] || "");
         readBody(response).then((text) => resolve({ status: response.statusCode || 0, clusterId, text }), reject);
       });
-      outgoing.end(request.body && JSON.stringify(request.body));
+      outgoing.end(request.body && JSON.stringify({ ...request.body, ...request.currentMembers?.() }));
     });
   }
 

@@ -10,6 +10,7 @@ const fs = require("node:fs");
 const http = require("node:http");
 const os = require("node:os");
 const path = require("node:path");
+const { json } = require("node:stream/consumers");
 const { setTimeout: delay } = require("node:timers/promises");
 const { promisify } = require("node:util");
 const { Client } = require("..");
@@ -64,6 +65,15 @@ async function forceRelease(name) {
   const url = `http://${ADDR}/v1/namespaces/${namespace}/locks/${lock}/force-release`;
   const [response] = await once(http.request(url, { method: "POST" }).end('{"reason":"a test"}'), "response");
   assert.equal(response.resume().statusCode, 200);
+}
+
+/** Returns the status and the reason of each hold that has one, the oldest first. */
+async function reportsOf(name) {
+  const [namespace, lock] = name.split("/");
+  const url = `http://${ADDR}/v1/namespaces/${namespace}/locks/${lock}/history`;
+  const [response] = await once(http.get(url), "response");
+  const reports = (await json(response)).holds.reverse().map((entry) => [entry.exit_status, entry.reason]);
+  return reports.filter((report) => report.some((value) => value !== undefined));
 }
 
 /** Starts a server that is closed after the test, and returns its address. */
@@ -125,6 +135,6 @@ async function runProgram(source) {
 }
 
 module.exports = {
-  ADDR, aborted, forceRelease, hold, isFree, listen, newClient, newName, runProgram, startProxy, until, untilQueued,
-  withVariables, writeFile,
+  ADDR, aborted, forceRelease, hold, isFree, listen, newClient, newName, reportsOf, runProgram, startProxy, until,
+  untilQueued, withVariables, writeFile,
 };

@@ -3,20 +3,8 @@
 // test/conformance has releases in parts, retries and older nodes.
 
 const assert = require("node:assert/strict");
-const { once } = require("node:events");
-const http = require("node:http");
-const { json } = require("node:stream/consumers");
 const { test } = require("node:test");
-const { ADDR, isFree, newClient, newName, startProxy } = require("./helpers");
-
-/** Returns the status and the reason of each hold that has one, the oldest first. */
-async function reportsOf(name) {
-  const [namespace, lock] = name.split("/");
-  const url = `http://${ADDR}/v1/namespaces/${namespace}/locks/${lock}/history`;
-  const [response] = await once(http.get(url), "response");
-  const reports = (await json(response)).holds.reverse().map((hold) => [hold.exit_status, hold.reason]);
-  return reports.filter((report) => report.some((value) => value !== undefined));
-}
+const { aborted, forceRelease, isFree, newClient, newName, reportsOf, startProxy } = require("./helpers");
 
 test("every kind of release sends the last report", async (t) => {
   const [client, name] = [newClient(t), newName()];
@@ -48,6 +36,16 @@ test("a callback reports only what it was told", async (t) => {
   await assert.rejects(client.request(name, () => Promise.reject(error)), error);
   await client.request(name, () => {});
   assert.deepEqual(await reportsOf(name), [[1, "Error: disk full"]]);
+});
+
+test("a success is not recorded after one of two locks was seen lost", async (t) => {
+  const [client, lost, kept] = [newClient(t, { ttlMs: 15000 }), newName(), newName()];
+  await assert.rejects(client.request([lost, kept], async (lock) => {
+    await forceRelease(lost);
+    await aborted(lock.signal);
+    lock.report(0);
+  }), { code: "lock_lost" });
+  assert.deepEqual(await reportsOf(kept), [[124, "a lock was lost"]]);
 });
 
 test("a bad status is a failure", async (t) => {

@@ -1,5 +1,5 @@
 // What a user's compiler must accept and refuse. It has the installed declarations, and no types of Node.
-import { Client, Lock, LockHeldError, LockdError, SupersededError } from "lockd";
+import { Client, JobBlockedError, Lock, LockHeldError, LockdError, SupersededError } from "lockd";
 
 export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<void> {
   const client = new Client({ addrs: ["a:1", "b:1"], ttlMs: 5000, onWarning: (warning) => warning.code });
@@ -15,6 +15,8 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   await client.request(successor, { supersede: true }, () => {});
   await (await client.acquire("a/b", { holdMs: 1000, owner: "me", ttlMs: 5000 }))[Symbol.asyncDispose]();
   await client.request("a/b", (lock) => lock.report(1, error));
+  const ran: boolean = await client.runJob("a/b", { holdMs: 1000, retryable: true, signal }, (lock) => lock.token);
+  const blocked: LockdError = new JobBlockedError(String(ran));
   for await (const state of client.watch("a/b", { signal })) {
     state.holders[0].metadata?.address.trim();
   }
@@ -25,6 +27,10 @@ export async function use(signal: AbortSignal, ifAvailable: boolean): Promise<vo
   await client.request("a/b", { ifAvailable: true }, (lock) => lock.token);
   // @ts-expect-error: the lock may be null
   await client.request("a/b", { ifAvailable }, (lock) => lock.token);
+  // @ts-expect-error: a job needs a hold
+  await client.runJob("a/b", {}, () => blocked);
+  // @ts-expect-error: a job waits for no holder
+  await client.runJob("a/b", { holdMs: 1000, waitMs: 1000 }, () => {});
   // @ts-expect-error: there is no such mode
   await client.request("a/b", { mode: "read" }, () => {});
   // @ts-expect-error: a pool is an array

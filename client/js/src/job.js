@@ -1,0 +1,137 @@
+"use strict";
+
+// A scheduled job waits for no holder, because it would then run twice. It does wait for the cluster, or a short outage
+// would cancel it on all hosts.
+
+const { types } = require("node:util");
+const { NO_RESPONSE_MS } = require("./acquire");
+const { now } = require("./clock");
+const { LockHeldError } = require("./errors");
+const { checkRefusal } = require("./job-refusal");
+const { JOB_OPTIONS, checkOptions, parseName } = require("./options");
+const { reportMembers } = require("./report");
+const { runInScope } = require("./scope");
+const { link } = require("./signals");
+
+/** @typedef {import("./grant").Grant} Grant */
+/** @typedef {(lock: import("../lockd").Lock) => unknown} Job */
+
+// Bounds how late an outage can make a job by default.
+const MAX_DEFAULT_OUTAGE_MS = 5 * 60 * 1000;
+const GENERATOR_PROBLEM = "a job cannot be a generator, because nothing would run it";
+
+/**
+ * Half the hold leaves the other half for hosts that start late, so that even a grant at the end of the wait falls into
+ * the hold of a run on another host.
+ * @param {import("../lockd").JobOptions} options
+ * @returns {number} for how long a job waits for the cluster
+ */
+function maxOutageOf({ holdMs, maxOutageMs }) {
+  return Math.max(maxOutageMs ?? Math.min(holdMs / 2, MAX_DEFAULT_OUTAGE_MS), NO_RESPONSE_MS);
+}
+
+/**
+ * Throws a TypeError for bad arguments, before they can use up a hold.
+ * @param {unknown} name
+ * @param {import("../lockd").JobOptions} options
+ * @param {unknown} job
+ */
+function checkJob(name, options, job) {
+  parseName(name);
+  checkOptions(options, JOB_OPTIONS);
+  if (options.holdMs === undefined) {
+    throw new TypeError("a job needs the option holdMs, or a host that starts late would run it again");
+  }
+  if (typeof job !== "function") {
+    throw new TypeError("the last argument must be the job, which runs while the lock is held");
+  }
+  if (types.isGeneratorFunction(job)) {
+    throw new TypeError(GENERATOR_PROBLEM);
+  }
+}
+
+/**
+ * @param {import("./session").Session} session
+ * @param {string} name
+ * @param {import("../lockd").JobOptions} options
+ * @param {Job} job
+ * @param {import("./cancellation").Signal} signal of this call alone
+ * @returns {Promise<boolean>} false if another run has the lock or has succeeded
+ */
+async function runJob(session, name, options, job, signal) {
+  const { holdMs, owner, ttlMs, metadata, retryable = false } = options;
+  const terms = { holdMs, owner, ttlMs, metadata, waitMs: 0, maxOutageMs: maxOutageOf(options) };
+  let grant;
+  try {
+    grant = await session.acquire([name], terms, signal);
+  } catch (error) {
+    if (!(error instanceof LockHeldError) || signal.aborted) {
+      throw error;
+    }
+    await checkRefusal(session.transport, name, error, signal);
+    return false;
+  }
+  link(signal, grant.work);
+  await session.hold(grant, (held) => runAndReport(held, job, retryable), signal);
+  return true;
+}
+
+/**
+ * Runs the job, and prepares the grant for its release. A failure that the job has reported itself is kept.
+ * @param {Grant} grant
+ * @param {Job} job
+ * @param {boolean} isRetryable
+ */
+async function runAndReport(grant, job, isRetryable) {
+  let hasReturned = false;
+  try {
+    const result = await runInScope(grant, () => job(grant.toLock()));
+    hasReturned = true;
+    grant.work.throwIfAborted(); // a job that is told to stop may return with half of its work done
+    if (types.isGeneratorObject(result)) {
+      throw new TypeError(GENERATOR_PROBLEM);
+    }
+  } catch (error) {
+    finishFailedRun(grant, error, isRetryable && !hasReturned);
+    throw error;
+  }
+  finishRun(grant);
+}
+
+/** @param {Grant} grant */
+function finishRun(grant) {
+  grant.report = { exit_status: 0, ...grant.report };
+  grant.finish();
+}
+
+/**
+ * @param {Grant} grant
+ * @param {unknown} error
+ * @param {boolean} isRetryable
+ */
+function finishFailedRun(grant, error, isRetryable) {
+  grant.check(now());
+  if (!grant.report?.exit_status) {
+    grant.report = reportMembers(1, reasonOf(grant, error));
+  }
+  if (isRetryable && !grant.work.aborted) {
+    grant.holdUntil = -Infinity;
+  }
+  grant.finish(); // work that the job has left behind must not change the report
+}
+
+/**
+ * Everybody who may read the lock sees the reason, and the message of an error can contain secrets.
+ * @param {Grant} grant
+ * @param {unknown} error
+ * @returns {string}
+ */
+function reasonOf(grant, error) {
+  if (grant.work.aborted) {
+    return grant.lost ? "the lock was lost" : "cancelled";
+  }
+  const isError = error instanceof Error || types.isNativeError(error);
+  return (isError && error.constructor?.name) || "an exception";
+}
+
+module.exports = { checkJob, maxOutageOf, runJob };

@@ -1,0 +1,100 @@
+"use strict";
+
+// test/conformance has the rules that the jobs of all clients share.
+
+const assert = require("node:assert/strict");
+const { test } = require("node:test");
+const { JobBlockedError } = require("..");
+const { maxOutageOf } = require("../src/job");
+const { aborted, listen, newClient, newName, reportsOf, runProgram, startProxy } = require("./helpers");
+
+const holdMs = 3600000;
+
+test("bad arguments use up no hold", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  const badOptions = [{ holdMs: undefined }, { holdMs: 0.1 }, { waitMs: 1 }, { mode: "shared" }, { maxOutageMs: NaN }];
+  for (const options of badOptions) {
+    await assert.rejects(client.runJob(name, { holdMs, ...options }, assert.fail), TypeError);
+  }
+  for (const job of [undefined, Promise.resolve(), function* () {}, async function* () {}]) {
+    await assert.rejects(client.runJob(name, { holdMs }, job), TypeError);
+  }
+  await assert.rejects(client.runJob([name], { holdMs }, assert.fail), TypeError);
+  assert.equal(await client.runJob(name, { holdMs }, () => false), true);
+  assert.equal(await client.runJob(name, { holdMs }, assert.fail), false);
+});
+
+test("the wait for the cluster is half the hold, within bounds", () => {
+  const options = [{ holdMs: 1000 }, { holdMs: 60000 }, { holdMs }, { holdMs, maxOutageMs: holdMs }];
+  assert.deepEqual(options.map(maxOutageOf), [10000, 30000, 300000, holdMs]);
+});
+
+test("a returned generator is a failure", async (t) => {
+  for (const generate of [function* () {}, async function* () {}]) {
+    const [client, name] = [newClient(t), newName()];
+    await assert.rejects(client.runJob(name, { holdMs }, () => generate()), TypeError);
+    await assert.rejects(client.runJob(name, { holdMs }, assert.fail), /failed with status 1: TypeError/);
+  }
+});
+
+test("whatever is thrown reaches the caller, and only its class the history", async (t) => {
+  class MailError extends Error {}
+  const [client, name] = [newClient(t), newName()];
+  for (const thrown of [new MailError("secret"), "secret", { name: "secret" }, undefined]) {
+    await assert.rejects(client.runJob(name, { holdMs, retryable: true }, (lock) => {
+      lock.report(0);
+      lock.signal.addEventListener("abort", () => lock.report(0));
+      throw thrown;
+    }), (error) => error === thrown);
+  }
+  assert.deepEqual(await reportsOf(name), [[1, "MailError"], ...Array(3).fill([1, "an exception"])]);
+});
+
+test("the refusal of a lock inside the job is the job's failure", async (t) => {
+  const [client, name] = [newClient(t), newName()];
+  const job = () => client.request(name, { waitMs: 0 }, assert.fail);
+  await assert.rejects(client.runJob(name, { holdMs }, job), { code: "lock_held" });
+});
+
+test("a job that returns after its signal or close() has failed, and keeps its hold", async (t) => {
+  for (const isClosed of [false, true]) {
+    const [client, name, controller] = [newClient(t), newName(), new AbortController()];
+    await assert.rejects(client.runJob(name, { holdMs, retryable: true, signal: controller.signal }, (lock) => {
+      setImmediate(() => (isClosed ? client.close() : controller.abort()));
+      return aborted(lock.signal);
+    }), { name: isClosed ? "ClientClosedError" : "AbortError" });
+    assert.deepEqual(await reportsOf(name), [[1, "cancelled"]]);
+    await assert.rejects(newClient(t).runJob(name, { holdMs }, assert.fail), JobBlockedError);
+  }
+});
+
+test("close() ends the wait for the cluster, but not the release", async (t) => {
+  const addrs = await startProxy(t, ({ url }) => url.endsWith("/keepalive") && Boolean(client.close()));
+  const [client, name] = [newClient(t, { addrs }), newName()];
+  assert.equal(await client.runJob(name, { holdMs, maxOutageMs: Infinity }, () => {}), true);
+  assert.deepEqual(await reportsOf(name), [[0, undefined]]);
+});
+
+test("a program exits after its job", async () => {
+  const source = `console.log(await new Client().runJob("${newName()}", { holdMs: ${holdMs} }, () => {}));`;
+  assert.equal(await runProgram(source), "true");
+});
+
+test("a holder with the job's owner may be the job itself once its key can be forgotten", async (t) => {
+  const realNow = performance.now.bind(performance);
+  let skippedMs = 0;
+  performance.now = () => realNow() + skippedMs; // never restored, because the clock must not go back
+  for (const [owner, outageMs, want] of [["me", 0, false], ["other", 1e5, false], ["me", 1e5, "outcome_unknown"]]) {
+    let requests = 0;
+    const addrs = await listen(t, (request, response) => {
+      if (requests++ === 0) {
+        skippedMs += outageMs;
+        response.writeHead(502).end();
+      } else {
+        response.writeHead(409).end(JSON.stringify({ code: "lock_held", holders: [{ owner }] }));
+      }
+    });
+    const client = newClient(t, { addrs, owner: "me", onWarning: () => {} });
+    assert.equal(await client.runJob("a/b", { holdMs }, assert.fail).catch((error) => error.code), want);
+  }
+});
