@@ -20,7 +20,7 @@ type Limits struct {
 	// Remaining returns for how long the command may run on. The time may grow again.
 	Remaining func() time.Duration
 	// Grace is the time between SIGTERM and SIGKILL. Processes that the command leaves behind also get this long to
-	// finish before SIGTERM. Neither extends the permission.
+	// finish before SIGTERM, unless a stop has reached the command alone. Neither extends the permission.
 	Grace time.Duration
 	// IsNested means that Remaining is that of an Outer, which sends SIGTERM itself before the permission ends.
 	IsNested bool

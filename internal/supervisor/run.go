@@ -21,6 +21,8 @@ type run struct {
 	helpersDueAt  time.Duration // when the processes that the command left behind get SIGTERM
 	killAt        time.Duration // when all processes are killed
 	checkOwnersAt time.Duration
+	// passStopAt is when those processes get SIGTERM if the command has exited after a stop that they did not get.
+	passStopAt time.Duration
 }
 
 // firstOwnerCheck leaves sudo the time to start its child.
@@ -30,6 +32,7 @@ func newRun(limits Limits, d *descendants, now time.Duration) *run {
 	r := &run{
 		Limits: limits, descendants: d,
 		timeoutAt: unlimited, helpersDueAt: unlimited, killAt: unlimited, checkOwnersAt: now + firstOwnerCheck,
+		passStopAt: unlimited,
 	}
 	if limits.MaxTime > 0 {
 		r.timeoutAt = now + min(limits.MaxTime, unlimited-now)
@@ -74,7 +77,7 @@ func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
 		r.isTimedOut = true
 		r.Report(fmt.Sprintf("the time limit of %v is over; the command has %v to exit", r.MaxTime, r.Grace))
 		r.terminate(now)
-	case now >= r.helpersDueAt:
+	case now >= min(r.helpersDueAt, r.passStopAt):
 		helpers := r.list()
 		r.hasStoppedHelpers = len(helpers) > 0
 		r.reportHelpers(helpers)
@@ -87,14 +90,14 @@ func (r *run) endIfDue(now, remaining time.Duration) (pause time.Duration) {
 		return min(checkInterval, remaining, r.killAt-now)
 	}
 	// The watchdog has to learn of a renewal well before the permission that it knows is over.
-	return min(checkInterval, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt)-now)
+	return min(checkInterval, remaining/2, untilExpiry, min(r.killAt, r.timeoutAt, r.helpersDueAt, r.passStopAt)-now)
 }
 
 // terminate asks all processes to end, and has them killed after the grace period. It does so only once, because many
 // programs skip their cleanup after a second SIGTERM.
 // The command of a nested run can still get SIGTERM twice when the outer run stops it: once from each run.
 func (r *run) terminate(now time.Duration) {
-	r.timeoutAt, r.helpersDueAt = unlimited, unlimited
+	r.timeoutAt, r.helpersDueAt, r.passStopAt = unlimited, unlimited, unlimited
 	if r.killAt == unlimited {
 		r.killAt = now + r.Grace
 		r.askToExit()
@@ -114,6 +117,11 @@ func (r *run) reportHelpers(helpers []process) {
 	}
 	if more := len(helpers) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	if r.passStopAt != unlimited {
+		r.Report(fmt.Sprintf("terminating processes that the stopped command has left; they have %v to exit: %s",
+			r.Grace, strings.Join(names, ", ")))
+		return
 	}
 	r.Report(fmt.Sprintf("terminating processes that still run %v after the command (see --grace and --close): %s",
 		r.Grace, strings.Join(names, ", ")))

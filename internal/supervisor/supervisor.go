@@ -23,6 +23,8 @@ type Supervisor struct {
 	sharedFile  *os.File             // of permission; stays open for nested supervisors
 	ignoresTTOU bool                 // this process was started to ignore SIGTTOU
 	signals     chan forwardedSignal // closed when the watchdog has died
+	ownSIGTERM  chan os.Signal       // has a value once this process has received one itself
+	stops       stopReach
 }
 
 // FromWatchdog returns the supervisor if Watch has started this process, and else nil.
@@ -45,11 +47,12 @@ func FromWatchdog() (*Supervisor, error) {
 	}
 	s := &Supervisor{
 		group: group, permission: permission, sharedFile: sharedFile,
-		ignoresTTOU: isIgnored(syscall.SIGTTOU), signals: make(chan forwardedSignal),
+		ignoresTTOU: isIgnored(syscall.SIGTTOU), signals: make(chan forwardedSignal), ownSIGTERM: make(chan os.Signal, 1),
 	}
 	// The signals are for the watchdog, which forwards them. SIGABRT still shows where this process hangs.
 	isAbort := func(s os.Signal) bool { return s == syscall.SIGABRT }
 	signal.Notify(make(chan os.Signal, 1), slices.DeleteFunc(forwardedSignals(), isAbort)...)
+	signal.Notify(s.ownSIGTERM, syscall.SIGTERM)
 	signal.Ignore(syscall.SIGTTOU) // messages may appear although the command has the terminal
 	if job != 0 {
 		if s.job, err = os.FindProcess(job); err != nil {
@@ -167,6 +170,9 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 		if r.mayLeaveDaemons() && s.permission.interruptedBy() == 0 && s.permission.revokeUnlessLent() {
 			return r.exitStatus(), r.outcome(0), nil
 		}
+		if r.passStopAt != unlimited && s.mayStopHaveReachedAll() {
+			r.passStopAt = unlimited
+		}
 		now, remaining := s.updatePermission(r.Remaining)
 		pause := min(r.endIfDue(now, remaining), r.checkOwnersIfDue(now))
 		select {
@@ -178,6 +184,7 @@ func (s *Supervisor) runUntilGone(cmd *exec.Cmd, limits Limits) (status int, out
 			return status, r.outcome(s.permission.interruptedBy()), nil
 		case status := <-r.ended:
 			r.commandExited(status, readClock())
+			s.stops.commandExited(r, readClock())
 		case received, open := <-s.signals:
 			if !open {
 				s.signals, r.killAt, r.hasLostWatchdog = nil, now, true
@@ -213,6 +220,7 @@ func (s *Supervisor) deliver(received forwardedSignal, command *os.Process, r *r
 		}
 	}
 	r.remember()
+	s.stops.record(r, received, readClock())
 	switch {
 	case received.isForGroup && s.group != 0: // they are in that group, and have it already
 	case r.hasExited: // the user is waiting for the processes that it left behind

@@ -1,0 +1,27 @@
+//go:build slow
+
+package main
+
+import "testing"
+
+// The grace period is longer than the test may take, and a second SIGTERM would abort the worker's cleanup.
+func TestStopReachesTheWorkerOfAScriptOnce(t *testing.T) {
+	t.Parallel()
+	const (
+		worker = `echo 'sleep 600 & trap "trap - TERM; sleep 1.5; echo cleaned; exit" TERM
+			echo $$ $! >started; wait' >worker; `
+		run   = `lockd run --ttl 1h --grace 20m `
+		job   = `$a -- sh -c 'sh worker; echo next step' & read workers <started; `
+		start = worker + `setsid ` + run
+		end   = `; wait $!; echo $?`
+	)
+	runScripts(t, map[string]scriptCase{
+		"the main process": {start + job + `kill $!` + end, "cleaned 143", "that the stopped command has left"},
+		"a nested run":     {start + `$b -- ` + run + job + `kill $!` + end, "cleaned 143", ""},
+		"the group":        {start + job + `kill -TERM -$!` + end, "cleaned 143", ""},
+		// The command lives until all have their signal, and shows that the watchdog has handled its own before.
+		"one process after the other": {start + `$a -- sh -c 'trap "echo >finish; read x <started; exit 1" TERM
+			sh worker & wait' & read workers <started
+			kill $!; read x <finish; kill $(pgrep -P $!) $workers; echo >started` + end, "cleaned 1", ""},
+	})
+}
