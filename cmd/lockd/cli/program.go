@@ -78,8 +78,14 @@ const UsageStatus = "usage-status"
 
 // Run runs a command line, and returns the exit status.
 func Run(ctx context.Context, root *cobra.Command, args []string, stdout, stderr io.Writer) int {
-	started := false
-	root.PersistentPreRun = func(*cobra.Command, []string) { started = true }
+	started, hasWarned := false, false
+	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		started = true
+		if cmd.Annotations[OwnWarnings] == "" {
+			WarnOfLongDash(stderr, cmd.Flags())
+			hasWarned = true
+		}
+	}
 	root.SetFlagErrorFunc(ExplainFlagError)
 	acceptLiteralsInTree(root)
 	root.SetArgs(args)
@@ -91,6 +97,9 @@ func Run(ctx context.Context, root *cobra.Command, args []string, stdout, stderr
 	}
 	if !started {
 		err = UsageError{err}
+	}
+	if !hasWarned && errors.As(err, new(UsageError)) {
+		err = errors.Join(err, checkLongDash(cmd.Flags()))
 	}
 	own, hasStatus := errors.AsType[StatusError](err)
 	if !hasStatus || own.Err != nil {

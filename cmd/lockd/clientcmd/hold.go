@@ -61,7 +61,7 @@ Each lock costs a process, which suits jobs and leaders, but not each request of
 func newHoldCommand() *cobra.Command {
 	hold := cli.NewCommand("hold [flags] NAME [NAME...]", "hold a lock for a parent program",
 		cobra.MinimumNArgs(1), holdCommand)
-	hold.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed)}
+	hold.Annotations = map[string]string{cli.UsageStatus: strconv.Itoa(exitRunFailed), cli.OwnWarnings: "true"}
 	hold.Long = holdHelp
 	return hold
 }

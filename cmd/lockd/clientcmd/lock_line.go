@@ -25,6 +25,7 @@ func checkLimits(line *cli.Call, names []string) error {
 
 // warnOfSlips warns of the parts of a line that were probably meant otherwise.
 func warnOfSlips(line *cli.Call, names []string) {
+	cli.WarnOfLongDash(line.Stderr, line.Flags)
 	cmdline.WarnEmpty(line.Stderr, line.Flags)
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "command")
 	cmdline.WarnRepeated(line.Stderr, line.Flags, "rank")
