@@ -67,7 +67,13 @@ func TestHoldEndsAtTheReleaseLine(t *testing.T) {
 
 func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 	t.Parallel()
-	const ttl = 4 * time.Second
+	const ttl, died = 4 * time.Second, "255 the program exited without a release"
+	requireHistory := func(t *testing.T, node *lockdtest.Node, want string) {
+		t.Helper()
+		if got := describeHistory(t, node, "a"); got != want {
+			t.Errorf("the history is %q, want %q", got, want)
+		}
+	}
 	for name, launcher := range holdLaunchers {
 		run := func(scenario string, args []string, test func(*testing.T, *lockdtest.Node, *holdChild)) {
 			t.Run(name+"/"+scenario, func(t *testing.T) {
@@ -83,6 +89,7 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 				h.in.Close()
 				h.requireLastLine("released the input has ended")
 				requireHeld(t, node, "a", false)
+				requireHistory(t, node, "")
 			})
 		run("killed in a step", short, func(t *testing.T, node *lockdtest.Node, h *holdChild) {
 			promised := h.ask()
@@ -91,6 +98,7 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 			h.in.Close()
 			requireFreeOnlyAfter(t, node, "a", promised)
 			h.requireLastLine("released the input has ended")
+			requireHistory(t, node, died)
 		})
 		run("killed after a loss", append(short, "taken"), func(t *testing.T, node *lockdtest.Node, h *holdChild) {
 			promised := h.ask()
@@ -102,6 +110,7 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 			h.requireExit(-1)
 			h.in.Close()
 			requireFreeOnlyAfter(t, node, "a", promised)
+			requireHistory(t, node, died)
 		})
 		// Nobody reaps this program, so it stays a zombie.
 		run("a worker has the pipe", short, func(t *testing.T, node *lockdtest.Node, h *holdChild) {
@@ -109,6 +118,7 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 			signalTo(t, h.cmd.Process.Pid, syscall.SIGKILL)
 			requireFreeOnlyAfter(t, node, "a", promised)
 			h.requireLastLine("lost the program has exited, and nobody has asked for 4s")
+			requireHistory(t, node, died)
 		})
 		run("a daemon continues to ask", short, func(t *testing.T, node *lockdtest.Node, h *holdChild) {
 			signalTo(t, h.cmd.Process.Pid, syscall.SIGKILL)
@@ -120,6 +130,23 @@ func TestHoldAndTheDeathOfItsProgram(t *testing.T) {
 			h.write("lockd:release\n")
 			h.requireLastLine("released .*")
 			requireHeld(t, node, "a", false)
+			requireHistory(t, node, "")
 		})
+	}
+}
+
+func TestHoldReleasesWithAnOddStatus(t *testing.T) {
+	t.Parallel()
+	node := lockdtest.Start(t)
+	for _, status := range []string{"-9", "256"} {
+		lock := "a" + status
+		h := startHold(t, node, lock)
+		h.requireLine("held .*")
+		h.write("lockd:release " + status + "\n")
+		h.requireExit(0)
+		requireHeld(t, node, lock, false)
+		if got := describeHistory(t, node, lock); got != "255 the exit status was not a number from 0 to 255" {
+			t.Errorf("the status %s is recorded as %q", status, got)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"strconv"
 	"time"
@@ -52,6 +53,9 @@ If the program exits without a release, the locks stay until the last promised t
 a child may be finishing the step. If a child has the pipe, they stay for as long as somebody asks
 once in each TTL, as a daemon must. The program is the parent process; on Linux, a wrapper that only
 passes the pipes on, such as sh -c, does not count. On other systems, start lockd hold without a shell.
+
+Such an exit is recorded as a failure with the status 255, unless a daemon continues to ask and then
+releases the locks. So a program that releases by closing the input must wait for lockd hold to exit.
 
 Unlike lockd run, lockd hold stops no processes. It ignores signals while its input is a pipe or
 socket. At a terminal, Ctrl-C releases. It refuses any other input, such as /dev/null or a file.
@@ -196,7 +200,7 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 	case <-l.Context().Done():
 		h.out.finish(holdLost, context.Cause(l.Context()))
 		lease := h.keepRemainingLocks(ctx, l)
-		ended := h.reportedOutcome(ctx)
+		ended := h.outcomeOf(context.Cause(ctx))
 		if lease != "" {
 			h.releaseRemainingLocks(lease, holdUntil, ended)
 		}
@@ -204,7 +208,7 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 		return holdLost
 	case <-ctx.Done():
 	}
-	err := h.unlock(untilSignal, l, h.reportedOutcome(ctx))
+	err := h.unlock(untilSignal, l, h.outcomeOf(context.Cause(ctx)))
 	if errors.Is(err, client.ErrLost) {
 		return h.out.finish(holdLost, err)
 	}
@@ -215,17 +219,19 @@ func (h *holder) serve(ctx context.Context, l *client.Lock, names []string) hold
 	return h.out.finish(holdReleased, cmp.Or(err, context.Cause(ctx)))
 }
 
-// reportedOutcome returns the outcome with which the program has ended the dialogue of ctx, or nil if it gave none.
-func (h *holder) reportedOutcome(ctx context.Context) *outcome {
-	end, hasStatus := errors.AsType[endWithStatus](context.Cause(ctx))
-	if !hasStatus {
-		return nil
+// outcomeOf returns the outcome of a dialogue that has ended for a reason, or nil for a plain release.
+func (h *holder) outcomeOf(reason error) *outcome {
+	if end, hasStatus := errors.AsType[endWithStatus](reason); hasStatus {
+		ended, err := parseOutcome(end.status)
+		if err != nil {
+			h.report("warning: " + err.Error())
+		}
+		return &ended
 	}
-	ended, err := parseOutcome(end.status)
-	if err != nil {
-		h.report("warning: " + err.Error())
+	if isExitWithoutRelease(reason) { // a child cannot learn its parent's exit status
+		return &outcome{Status: math.MaxUint8, Reason: "the program exited without a release"}
 	}
-	return &ended
+	return nil
 }
 
 func (h *holder) unlock(ctx context.Context, l *client.Lock, ended *outcome) error {

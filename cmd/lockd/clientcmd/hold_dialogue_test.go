@@ -40,6 +40,7 @@ func TestHoldDialogue(t *testing.T) {
 		ttl   = 30 * s
 		never = 24 * time.Hour
 	)
+	died := endByExit{errInputEnded}
 	for _, tt := range []struct {
 		name             string
 		promise          time.Duration // of each response
@@ -52,10 +53,16 @@ func TestHoldDialogue(t *testing.T) {
 		{"release", 29 * s, nil, never, 5 * s, "lockd:release\n", errReleaseRequested, 5 * s},
 		{"closed input", 29 * s, nil, never, 5 * s, "", errInputEnded, 5 * s},
 		{"silent program", 29 * s, nil, never, time.Hour, "", errInputEnded, time.Hour},
-		{"death after the first line", 29 * s, nil, 5 * s, 5 * s, "", errInputEnded, 29 * s},
-		{"death in a step", 29 * s, []time.Duration{10 * s}, 11 * s, 11 * s, "", errInputEnded, 39 * s},
-		{"death just after the input's end", 29 * s, nil, 5*s + s/20, 5 * s, "", errInputEnded, 29 * s},
-		{"death after the promise", 29 * s, nil, 60 * s, 60 * s, "", errInputEnded, 60 * s},
+		{"death after the first line", 29 * s, nil, 5 * s, 5 * s, "", died, 29 * s},
+		{"death in a step", 29 * s, []time.Duration{10 * s}, 11 * s, 11 * s, "", died, 39 * s},
+		{"death just after the input's end", 29 * s, nil, 5*s + s/20, 5 * s, "", died, 29 * s},
+		{"death after the promise", 29 * s, nil, 60 * s, 60 * s, "", died, 60 * s},
+		{"slow death after the promise", 29 * s, nil, 60*s + s/20, 60 * s, "", died, 60 * s},
+		{"death with a question in the pipe", 29 * s, []time.Duration{5 * s}, 5 * s, 5 * s, "", died, 34 * s},
+		{"death before that of a worker", 29 * s, nil, 5 * s, 9 * s, "", died, 29 * s},
+		{"exit with a release", 29 * s, nil, 5 * s, 5 * s, "lockd:release\n", errReleaseRequested, 5 * s},
+		{"daemon with one step", 29 * s, []time.Duration{5 * s}, 5 * s, 6 * s, "", errInputEnded, 34 * s},
+		{"daemon with quick steps", 29 * s, []time.Duration{5 * s, 5 * s}, 5 * s, 5 * s, "", errInputEnded, 34 * s},
 		{"death beside a worker", 29 * s, nil, 5 * s, never, "", errAbandoned, 5*s + ttl},
 		{"promise beyond the TTL", time.Hour, nil, 5 * s, never, "", errAbandoned, time.Hour},
 		{"daemon that starts late", 29 * s, []time.Duration{89 * s}, 60 * s, 90 * s, "lockd:release\n",
@@ -92,6 +99,10 @@ func TestHoldDialogue(t *testing.T) {
 				late := time.Since(start) - tt.wantReleaseAfter
 				if !errors.Is(err, tt.want) || late < 0 || late > s/2 {
 					t.Errorf("%v after %v, want %v after %v", err, time.Since(start), tt.want, tt.wantReleaseAfter)
+				}
+				wantFailure := errors.Is(tt.want, died) || errors.Is(tt.want, errAbandoned)
+				if got := new(holder).outcomeOf(err); (got != nil) != wantFailure || wantFailure && got.Status != 255 {
+					t.Errorf("the outcome is %+v; want a failure: %t", got, wantFailure)
 				}
 				<-written
 			})
