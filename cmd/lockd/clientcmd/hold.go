@@ -135,7 +135,7 @@ func (o *holdOptions) check(line *cli.Call) error {
 	if err != nil {
 		return err
 	}
-	if line.Flags.Changed("min-hold") && o.noWait && (o.latest || o.rank != 0) {
+	if line.Flags.Changed("min-hold") && o.noWait && o.supersedes() {
 		return cli.Usagef("--min-hold does not wait, so it excludes --latest and --rank")
 	}
 	return o.lockOptions.check(line.Args)
