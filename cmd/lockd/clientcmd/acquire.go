@@ -1,0 +1,83 @@
+package clientcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/pflag"
+
+	"lockd/api"
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+)
+
+// acquireCommand is lockd acquire: it takes locks and prints their lease, which then has
+// to be renewed and released by other commands.
+func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
+	var o lockOptions
+	o.bindFlags(f)
+	out := new(call)
+	bindOutputFlag(f, &out.output)
+	return func(ctx context.Context, line *cli.Call) error {
+		if err := cmp.Or(checkLimits(line, line.Args), o.check(line.Args), checkOutput(line)); err != nil {
+			return err
+		}
+		warnOfSlips(line, line.Args)
+		out.Call = line
+		report := func(text string) { fmt.Fprintf(line.Stderr, "lockd acquire: %s\n", cli.SanitizeText(text)) }
+		if o.heldExit == 0 && cli.IsTerminal(line.Stderr) { // whoever writes the script sees it, and cron sends no mail
+			report(`warning: with --held-exit 0, a refusal also exits with 0; ` +
+				`check for the lease before you continue: [ -n "$LOCKD_LEASE" ] || exit 0`)
+		}
+		c, _ := o.newClient("", report)
+		defer o.nodes.github.close()
+		l, err := o.lock(ctx, c, line.Args, report)
+		if err != nil {
+			return o.lockError(errors.Join(err, c.Close()), cli.ExitFailed)
+		}
+		// If the script was killed during the wait, SIGPIPE would kill this process too, and the lock would stay held.
+		brokenPipe := make(chan os.Signal, 1)
+		signal.Notify(brokenPipe, syscall.SIGPIPE)
+		defer signal.Stop(brokenPipe)
+		if o.anyOne && out.output != "json" { // standard output has only the lease
+			report("acquired " + l.Name())
+		}
+		var textErr error
+		grant := grantOf(l, o.grantedNames(l, line.Args))
+		jsonErr := out.print(grant, func(to io.Writer) { _, textErr = fmt.Fprintln(to, l.Lease()) })
+		if err := cmp.Or(textErr, jsonErr); err != nil {
+			return errors.Join(err, l.Unlock()) // else the lease is lost
+		}
+		return nil
+	}
+}
+
+// grantOf returns the locks as an answer of the REST API has them.
+func grantOf(l *client.Lock, names []string) api.Grant {
+	g := api.Grant{Lease: l.Lease(), Token: l.Token(), Validity: api.Validity{ExpiresInMillis: l.Remaining().Milliseconds()}}
+	g.LeaseID, _, _ = strings.Cut(g.Lease, ".")
+	slots, resources := l.Slots(), l.Resources()
+	for i, token := range l.Tokens() {
+		name, _ := client.ParseName(names[i]) // it was checked
+		g.Grants = append(g.Grants, api.GrantedLock{
+			LockName: name, Token: token,
+			Slots:     api.ListOf(share(slots, i, len(names))...),
+			Resources: api.ListOf(share(resources, i, len(names))...),
+		})
+	}
+	g.Slots, g.Resources = share(slots, 0, len(names)), share(resources, 0, len(names))
+	return g
+}
+
+// share returns the items of the ith of n locks, which all have the same number of permits.
+func share[T any](items []T, i, n int) []T {
+	size := len(items) / n
+	return items[i*size : (i+1)*size]
+}

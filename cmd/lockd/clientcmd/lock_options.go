@@ -1,0 +1,141 @@
+package clientcmd
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"lockd/client"
+	"lockd/cmd/lockd/cli"
+	"lockd/internal/cmdline"
+)
+
+// lockOptions are the flags of the commands that take locks: which locks, how, and for
+// how long to wait.
+type lockOptions struct {
+	nodes    nodeOptions
+	noWait   bool
+	maxWait  timeValue
+	shared   bool
+	limit    int
+	permits  int
+	anyOne   bool
+	pool     poolValue
+	latest   bool
+	rank     rankValue
+	ttl      time.Duration
+	owner    string
+	metadata metadataValue
+	heldExit int
+
+	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
+	isQuiet   bool          // only lockd run has the flag
+}
+
+func (o *lockOptions) bindFlags(f *pflag.FlagSet) {
+	f.BoolVarP(&o.noWait, "no-wait", "n", false, "fail immediately if the lock is held")
+	f.VarP(&o.maxWait, "wait", "w",
+		"maximum `time` to wait for the lock, such as 10m, or in seconds; 0: do not wait; default: no limit")
+	f.BoolVarP(&o.shared, "shared", "s", false, "hold the lock in shared mode, together with other --shared holders")
+	f.BoolVar(&o.anyOne, "any", false,
+		"acquire any free one of the named locks, which are in one namespace, instead of all")
+	f.IntVar(&o.limit, "limit", 0,
+		"use the lock as a semaphore with this `number` of permits; the most recent limit applies")
+	f.IntVar(&o.permits, "permits", 1, "`number` of permits to acquire, with --limit or --pool")
+	f.Var(&o.pool, "pool",
+		"acquire any free one of these comma-separated `resources`; all hosts name the same list")
+	f.BoolVar(&o.latest, "latest", false,
+		"take the place of an earlier --latest that still waits for the lock, which exits with its --held-exit")
+	f.Var(&o.rank, "rank",
+		"like --latest, but the greatest `number` of the last 24 hours wins; a superseded lockd run exits with 0")
+	f.DurationVar(&o.ttl, "ttl", client.DefaultTTL,
+		"lease TTL: the `time` after which the lock is released unless it is renewed")
+	f.StringVar(&o.owner, "owner", "",
+		"`text` that identifies the holder to others (default the user and the host, and the command of lockd "+
+			"run)")
+	f.Var(&o.metadata, "meta", "`key=value` metadata to show with the lock; can be repeated")
+	f.IntVarP(&o.heldExit, "held-exit", "E", exitHeld,
+		"exit `status` if the lock is held, or a later --latest takes over; 0 also suppresses the message")
+	cli.RefuseZero(f, "limit", "nobody could get a permit; leave the flag out for an exclusive lock")
+	cli.RefuseZero(f, "ttl", "a lease lasts from 1s to 24h")
+	cmdline.RecordUses(f, "any", "shared", "limit", "permits", "pool", "ttl", "wait", "owner", "rank")
+	o.nodes.bindFlags(f)
+}
+
+func (o *lockOptions) mode() client.Mode {
+	switch {
+	case o.shared:
+		return client.ModeShared
+	case o.permitLimit() > 0:
+		return client.ModePermit
+	}
+	return client.ModeExclusive
+}
+
+// supersedes reports whether the call replaces an earlier one that waits.
+func (o *lockOptions) supersedes() bool { return o.latest || o.rank != 0 }
+
+// permitLimit returns how many permits the lock has, or 0 if it is no semaphore.
+func (o *lockOptions) permitLimit() int { return cmp.Or(len(o.pool), o.limit) }
+
+// lockError returns the error of a command that did not get its locks. The command exits with
+// failedExit, unless others have a lock or have superseded it. If the status for that is 0, it is a success, and
+// there is no message: cron would send it by mail.
+func (o *lockOptions) lockError(err error, failedExit int) error {
+	if !errors.Is(err, client.ErrHeld) && !errors.Is(err, client.ErrSuperseded) {
+		return cli.StatusError{Status: failedExit, Err: err}
+	}
+	if o.heldExit == 0 {
+		return nil
+	}
+	if o.isQuiet {
+		return cli.StatusError{Status: o.heldExit}
+	}
+	return cli.StatusError{Status: o.heldExit, Err: err}
+}
+
+func (o *lockOptions) check(names []string) error {
+	for _, name := range names {
+		if _, err := client.ParseName(name); err != nil {
+			return cli.UsageError{Err: err}
+		}
+	}
+	if err := o.checkAny(names); err != nil {
+		return err
+	}
+	switch {
+	case o.noWait && o.maxWait.Duration != 0:
+		return cli.Usagef("--no-wait and --wait exclude each other")
+	case o.maxWait.Duration < 0:
+		return cli.Usagef("--wait %v is less than 0", o.maxWait.Duration)
+	case o.heldExit != 0 && o.heldExit%256 == 0:
+		return cli.Usagef("--held-exit %d would be seen as 0, a success: a status is at most 255", o.heldExit)
+	case o.shared && o.limit != 0:
+		return cli.Usagef("--shared and --limit exclude each other")
+	case len(o.pool) == 1 && len(names) > 1: // most likely "--pool a b c NAME", which would take the locks b and c
+		return cli.Usagef("--pool has one resource, but there are %d locks: separate resources with commas", len(names))
+	case len(o.pool) > 0 && o.shared:
+		return cli.Usagef("--shared and --pool exclude each other")
+	case len(o.pool) > 0 && o.limit != 0:
+		return cli.Usagef("--limit and --pool exclude each other: a pool has one permit for each resource")
+	case len(o.pool) > 0 && (o.permits < 1 || o.permits > len(o.pool)):
+		return cli.Usagef("--permits %d is not from 1 to the size of --pool, which is %d", o.permits, len(o.pool))
+	case o.limit < 0 || o.permits < 1 || o.permits > max(o.permitLimit(), 1):
+		return cli.Usagef("--permits %d is not from 1 to --limit, which is %d", o.permits, o.limit)
+	}
+	o.noWait = o.noWait || o.maxWait.isSet && o.maxWait.Duration == 0
+	if err := o.checkRank(names); err != nil {
+		return err
+	}
+	switch {
+	case o.supersedes() && o.anyOne:
+		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
+	case o.latest && o.noWait:
+		return cli.Usagef("--latest takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
+	case o.latest && len(names) > 1:
+		return cli.Usagef("--latest goes with one lock")
+	}
+	return nil
+}

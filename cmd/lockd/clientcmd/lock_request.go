@@ -1,0 +1,163 @@
+package clientcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/user"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"lockd/api"
+	"lockd/client"
+)
+
+// newClient returns a client with these options, and a function that tells why its latest
+// requests failed, or "". Unless there is an --owner, others see the user, the host and activity. It
+// reports if the access token ends soon.
+func (o *lockOptions) newClient(activity string, report func(string)) (*client.Client, func() string) {
+	if addrs, err := client.ParseAddrs(strings.Join(o.nodes.addrs, ",")); err == nil && len(addrs) == 0 {
+		// Package client has the same default, but the credentials and the command's variables must match it.
+		o.nodes.addrs = []string{cmp.Or(os.Getenv("LOCKD_ADDR"), defaultAddr)}
+		report("warning: --addr has no effect: its value is empty")
+	}
+	c := o.nodes.newClient(report)
+	c.TTL, c.MaxWait, c.Metadata = o.ttl, o.maxWait.Duration, o.metadata
+	if c.Owner = o.owner; o.owner == "" {
+		c.Owner = userAndHost() + activity
+	}
+	var mu sync.Mutex
+	var failures []client.Call // the latest of each node since the last success
+	c.ObserveCall = func(call client.Call) {
+		mu.Lock()
+		defer mu.Unlock()
+		if call.Err == nil {
+			failures = nil
+			return
+		}
+		failures = append(slices.DeleteFunc(failures, func(f client.Call) bool { return f.Addr == call.Addr }), call)
+	}
+	return c, func() string {
+		mu.Lock()
+		defer mu.Unlock()
+		var texts []string
+		for _, call := range failures {
+			texts = append(texts, fmt.Sprintf("%s: %v", call.Addr, call.Err))
+		}
+		return strings.Join(texts, "; ")
+	}
+}
+
+func userAndHost() string {
+	name := fmt.Sprintf("user %d", os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	host, _ := os.Hostname() // "" is a usable name
+	return name + "@" + host
+}
+
+// logIn starts the GitHub login, if there is one. The time that it takes counts towards --wait.
+func (o *lockOptions) logIn(ctx context.Context, c *client.Client) error {
+	if !o.nodes.github.isPending() {
+		return nil
+	}
+	if o.noWait {
+		return o.nodes.github.start(ctx, 0)
+	}
+	if c.MaxWait == 0 {
+		return o.nodes.github.start(ctx, endlessWait)
+	}
+	began := time.Now()
+	err := o.nodes.github.start(ctx, c.MaxWait)
+	c.MaxWait = max(c.MaxWait-time.Since(began), time.Millisecond) // 0 would be no limit
+	return err
+}
+
+// lock takes all locks. If it has to wait, it reports for whom.
+func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string, report func(string)) (*client.Lock, error) {
+	if err := o.nodes.checkClient(c); err != nil {
+		return nil, err
+	}
+	if err := o.logIn(ctx, c); err != nil {
+		return nil, err
+	}
+	ctx = withInheritedLeases(ctx)
+	if o.isQuiet {
+		report = func(string) {} // it would only say for whom the call waits
+	}
+	if o.anyOne {
+		return o.lockAny(ctx, c, names, report)
+	}
+	if o.supersedes() {
+		defer reportQueue(ctx, c, names[0], report)()
+	}
+	wants := make([]client.Want, len(names))
+	for i, name := range names {
+		wants[i] = o.want(name)
+	}
+	hasWaited := false
+	lock := o.lockFunc(c, func(refusal *client.Error) {
+		hasWaited = true
+		report(fmt.Sprintf("waiting for %s: %v", strings.Join(names, ", "), refusal))
+	})
+	l, err := lockWithOptionalSlots(ctx, lock, wants)
+	refusal, isRefused := errors.AsType[*client.Error](err)
+	if isRefused && refusal.Code == api.ModeConflict && o.limit > 0 && len(wants) == 1 && !hasWaited {
+		// The holders have started with another --limit. The latest one counts.
+		wants[0].Resize = true
+		return lockWithOptionalSlots(ctx, lock, wants)
+	}
+	return l, err
+}
+
+// lockFunc acquires locks, as client.Client.Lock and TryLock do.
+type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
+
+// lockFunc returns the one call that acquires the locks. A second call may follow only a refusal: after an unknown
+// outcome, it could wait behind the grant of the first.
+func (o *lockOptions) lockFunc(c *client.Client, onWait func(*client.Error)) lockFunc {
+	if o.noWait {
+		return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
+			return c.TryLockWith(ctx, client.Options{MaxOutage: o.maxOutage}, wants...)
+		}
+	}
+	return func(ctx context.Context, wants ...client.Want) (*client.Lock, error) {
+		return c.LockWith(ctx, client.Options{OnWait: onWait}, wants...)
+	}
+}
+
+func (o *lockOptions) want(name string) client.Want {
+	want := client.Want{Name: name, Mode: o.mode()}
+	switch {
+	case len(o.pool) > 0:
+		want = client.Pool(name, o.pool...)
+		want.Permits = o.permits
+	case o.limit > 0:
+		want.Permits, want.Limit, want.Slots = o.permits, o.limit, true
+	}
+	want.Supersede = o.supersedes()
+	if o.rank != 0 {
+		want.Rank = new(uint64(o.rank))
+	}
+	return want
+}
+
+// lockWithOptionalSlots calls lock. If the cluster cannot give the slots of --limit, because it is older or the permits
+// are too many, it removes them from wants and calls lock again. A request with another fault is refused again.
+func lockWithOptionalSlots(ctx context.Context, lock lockFunc, wants []client.Want) (*client.Lock, error) {
+	l, err := lock(ctx, wants...)
+	refusal, isRefused := errors.AsType[*client.Error](err)
+	if !isRefused || refusal.Status != http.StatusBadRequest || !wants[0].Slots {
+		return l, err
+	}
+	for i := range wants {
+		wants[i].Slots = false
+	}
+	return lock(ctx, wants...)
+}
