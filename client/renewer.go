@@ -463,8 +463,8 @@ func (r *leaseRenewer) applyResult(l *Lock, now, sentAt time.Duration, result *a
 	}
 	switch {
 	case result.Code == api.LeaseNotFound:
-		// The deadline has not passed, so the lease cannot have expired (S3).
-		r.lose(l, true, "it was taken away, or released by another process")
+		// The deadline has not passed, so the lease can have expired only if the clock stood still (S3).
+		r.lose(l, true, "it expired while this machine was paused, was taken away, or released by another process")
 	case result.Code != "":
 		return fmt.Errorf("the answer to the keepalive is %s", result.Code)
 	case len(result.Lost) > 0:

@@ -3,7 +3,8 @@ package clientcmd
 import "time"
 
 // lossCause tells why a lock ends from the course of its remaining time. The cluster cannot say: it knows an expired
-// lease no more than one that an operator has ended. But no lease expires before its holder's deadline (S3).
+// lease no more than one that an operator has ended. But no lease expires before its holder's deadline (S3),
+// unless the holder's clocks stand still, as those of a paused virtual machine do.
 //
 // It compares wall clock times, which continue while the machine sleeps. They only choose a message.
 type lossCause struct {
@@ -25,7 +26,7 @@ func (c *lossCause) String() string {
 	case c.lostAt.IsZero():
 		return "the lock could not be renewed"
 	case c.lostAt.Before(c.deadline):
-		return "the lock was taken away, or released by another process"
+		return "the lock expired while this machine was paused, was taken away, or released by another process"
 	}
 	return "the lock has expired, probably because this process or its machine was paused"
 }

@@ -9,9 +9,9 @@ import (
 func TestLossCause(t *testing.T) {
 	type observation struct{ at, remaining int } // in seconds
 	for want, observations := range map[string][]observation{
-		"could not be renewed": {{0, 30}, {25, 5}},
-		"taken away":           {{0, 30}, {10, 0}, {40, 0}},
-		"was paused":           {{0, 30}, {10, 30}, {45, -5}},
+		"could not be renewed":   {{0, 30}, {25, 5}},
+		"paused, was taken away": {{0, 30}, {10, 0}, {40, 0}},
+		"has expired":            {{0, 30}, {10, 30}, {45, -5}},
 	} {
 		var cause lossCause
 		start := time.Now()
