@@ -139,7 +139,7 @@ func (c *Client) acquire(
 	}
 	now := c.clock()
 	a.plan = planWait(ctx, now, o.MaxWait)
-	if c.Hold > 0 {
+	if c.Hold > 0 && !a.isJob() {
 		c.batcher.callsWithHold.Add(1)
 		defer c.batcher.callsWithHold.Add(-1)
 	}

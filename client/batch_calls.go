@@ -19,7 +19,7 @@ const maxBatchedNameBytes = 128 + 512
 // large. A superseding call must not use several keys, as a call in doubt does. All leases of a batch have the client's
 // own terms. A refusal in a batch does not name the holders for OnWait.
 func (a *acquisition) isBatchable() bool {
-	if a.wantsAny() || a.reportsWait() {
+	if a.wantsAny() || a.reportsWait() || a.isJob() {
 		return false
 	}
 	want := &a.wants[0]
@@ -28,6 +28,10 @@ func (a *acquisition) isBatchable() bool {
 	}
 	return len(want.Name) <= maxBatchedNameBytes+1 && utf8.ValidString(want.Name)
 }
+
+// isJob reports whether the call is that of RunJob. It needs an Idempotency-Key to recover a grant whose response was
+// lost in an outage, even if other jobs start at the same moment.
+func (a *acquisition) isJob() bool { return a.work != nil && a.options.MaxWait == noWait }
 
 // isAloneWithHold reports whether the call has a Hold, and no other call to share a batch with. Such a call, usually
 // a cron job, expects to find its lock closed. After a failed batch, it could not rule out that its own grant is the

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -108,6 +109,28 @@ func TestRunJobRefusesBadArguments(t *testing.T) {
 		if sent := f.all(); len(sent) > 0 {
 			t.Errorf("%d requests were sent", len(sent))
 		}
+	})
+}
+
+func TestConcurrentJobsAreNotBatched(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Client, f *fakeCluster) {
+		c.Hold, f.takesBatches = time.Hour, true
+		f.answer = func(r *fakeRequest) any {
+			if r.URL.Path == batchPath {
+				t.Errorf("a batch was sent: %s", r.body)
+			}
+			time.Sleep(time.Millisecond) // so that the calls overlap
+			return refusedHeld
+		}
+		var jobs sync.WaitGroup
+		for _, name := range []string{"jobs/a", "jobs/b", "jobs/c"} {
+			jobs.Go(func() {
+				if ran, err := c.RunJob(t.Context(), JobOptions{}, name, mustNotRun(t)); ran || err != nil {
+					t.Errorf("%s: got %v, %v", name, ran, err)
+				}
+			})
+		}
+		jobs.Wait()
 	})
 }
 
