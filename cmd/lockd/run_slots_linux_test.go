@@ -75,7 +75,7 @@ func TestRunRefusesWrongPoolsAndLatest(t *testing.T) {
 		"--pool x -x":            "--exclusive excludes",
 		"--pool x,y --permits 3": "the size of --pool, which is 2",
 		"--latest -n":            "excludes --no-wait",
-		"--latest --hold 1h":     "excludes --no-wait",
+		"--latest --hold 1h":     "excludes --hold",
 		"--latest $b":            "goes with one lock",
 	} {
 		cases[flags] = scriptCase{"lockd run " + flags + " $a -- echo ran; echo $?", "125", message}

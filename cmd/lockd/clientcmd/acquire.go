@@ -40,7 +40,7 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		defer o.nodes.github.close()
 		l, err := o.lock(ctx, c, line.Args, report)
 		if err != nil {
-			return o.lockError(errors.Join(err, c.Close()), cli.ExitFailed)
+			return o.acquireError(errors.Join(err, c.Close()))
 		}
 		// If the script was killed during the wait, SIGPIPE would kill this process too, and the lock would stay held.
 		brokenPipe := make(chan os.Signal, 1)
@@ -57,6 +57,18 @@ func acquireCommand(f *pflag.FlagSet) cli.RunFunc {
 		}
 		return nil
 	}
+}
+
+// acquireError returns the error of a lockd acquire that did not get its locks. A refusal with the status 0 has no
+// message: cron would send it by mail.
+func (o *lockOptions) acquireError(err error) error {
+	if !isRefusal(err) {
+		return cli.StatusError{Status: cli.ExitFailed, Err: err}
+	}
+	if o.heldExit == 0 {
+		return nil
+	}
+	return cli.StatusError{Status: o.heldExit, Err: err}
 }
 
 // grantOf returns the locks as an answer of the REST API has them.

@@ -2,9 +2,6 @@ package clientcmd
 
 import (
 	"fmt"
-	"strconv"
-
-	"lockd/internal/supervisor"
 )
 
 const acquireHelp = `Acquire locks, all or none, and print their lease. Renew the lease with lockd keepalive before its
@@ -40,19 +37,6 @@ const accessHelp = `Manage access tokens, rules and the cluster's CA. A rule is 
 VERB:NAMESPACE/LOCK, and a name may end with "*". The verbs are read, lock, force, operate, backup,
 metrics and admin. Rules are additive.`
 
-// runExitStatuses are the rows of the table of exit statuses in the help of lockd run.
-var runExitStatuses = [][]string{
-	{"0", "with --rank: another run with a rank has superseded this one, and the command did not start"},
-	{strconv.Itoa(exitAfterFailure), "with --quiet: a failed run keeps the lock closed, or the command itself exited with 75"},
-	{strconv.Itoa(exitHeld), "the lock is held or closed, or --latest was superseded; --held-exit changes this status"},
-	{strconv.Itoa(supervisor.StatusTimedOut), "the command was stopped after --max-time"},
-	{strconv.Itoa(supervisor.StatusExpired), "the lock was or might be lost, and the command was stopped; or an operator ended the wait"},
-	{strconv.Itoa(exitRunFailed), "lockd failed, or its arguments are invalid"},
-	{strconv.Itoa(exitNotStarted), "the command cannot be executed"},
-	{strconv.Itoa(exitNotFound), "the command was not found"},
-	{strconv.Itoa(exitBySignal) + "+n", "signal n killed the command, or interrupted the wait for the lock"},
-}
-
 func runHelp() string {
 	text := `Acquire locks, all or none, run a command, and release them when it exits. lockd renews the locks
 while the command runs, and stops the command if they are lost. NAME is NAMESPACE/LOCK, or LOCK in
@@ -68,6 +52,14 @@ The command gets lockd's addresses and credentials, and these variables. Lists h
 
 The lock's history shows a success only if the command exited with 0, was not told to stop, left
 nothing that had to be killed, and lost no lock.
+
+With --quiet, a refusal prints nothing. But lockd run says why, and exits with 1, if:
+
+    - a run that failed keeps the lock closed;
+    - an exclusive holder has been silent for longer than its own TTL: it is dead or cut off, and
+      may still be working;
+    - with --hold, one of the named locks is free or cannot be read, so that the job may be running
+      on no host. Take locks that other jobs use too in a nested lockd run.
 
 lockd run exits with the command's status, or with one of these:
 `

@@ -2,7 +2,6 @@ package clientcmd
 
 import (
 	"cmp"
-	"errors"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -31,6 +30,7 @@ type lockOptions struct {
 	heldExit int
 
 	maxOutage time.Duration // for which a minimum hold waits for the cluster; 0 for the client's default
+	holdFlag  string        // the flag of a minimum hold, if that has set noWait
 	isQuiet   bool          // only lockd run has the flag
 }
 
@@ -80,22 +80,6 @@ func (o *lockOptions) supersedes() bool { return o.latest || o.rank != 0 }
 // permitLimit returns how many permits the lock has, or 0 if it is no semaphore.
 func (o *lockOptions) permitLimit() int { return cmp.Or(len(o.pool), o.limit) }
 
-// lockError returns the error of a command that did not get its locks. The command exits with
-// failedExit, unless others have a lock or have superseded it. If the status for that is 0, it is a success, and
-// there is no message: cron would send it by mail.
-func (o *lockOptions) lockError(err error, failedExit int) error {
-	if !errors.Is(err, client.ErrHeld) && !errors.Is(err, client.ErrSuperseded) {
-		return cli.StatusError{Status: failedExit, Err: err}
-	}
-	if o.heldExit == 0 {
-		return nil
-	}
-	if o.isQuiet {
-		return cli.StatusError{Status: o.heldExit}
-	}
-	return cli.StatusError{Status: o.heldExit, Err: err}
-}
-
 func (o *lockOptions) check(names []string) error {
 	for _, name := range names {
 		if _, err := client.ParseName(name); err != nil {
@@ -133,9 +117,17 @@ func (o *lockOptions) check(names []string) error {
 	case o.supersedes() && o.anyOne:
 		return cli.Usagef("--any excludes --latest and --rank, which go with one lock")
 	case o.latest && o.noWait:
-		return cli.Usagef("--latest takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
+		return cli.Usagef("--latest takes a place in the queue, so it excludes %s", o.noWaitFlag())
 	case o.latest && len(names) > 1:
 		return cli.Usagef("--latest goes with one lock")
 	}
 	return nil
+}
+
+// noWaitFlag returns the flag with which the user has ruled out a wait.
+func (o *lockOptions) noWaitFlag() string {
+	if o.maxWait.isSet {
+		return "--wait 0"
+	}
+	return cmp.Or(o.holdFlag, "--no-wait")
 }

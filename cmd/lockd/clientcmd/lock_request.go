@@ -116,6 +116,11 @@ func (o *lockOptions) lock(ctx context.Context, c *client.Client, names []string
 	return l, err
 }
 
+// isRefusal reports whether others have a lock, or have superseded the call.
+func isRefusal(err error) bool {
+	return errors.Is(err, client.ErrHeld) || errors.Is(err, client.ErrSuperseded)
+}
+
 // lockFunc acquires locks, as client.Client.Lock and TryLock do.
 type lockFunc func(context.Context, ...client.Want) (*client.Lock, error)
 

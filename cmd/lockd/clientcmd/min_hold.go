@@ -6,13 +6,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"lockd/cmd/lockd/cli"
+	"lockd/internal/scheduled"
 )
 
 const (
 	// maxHold is the greatest TTL of a lease.
 	maxHold = 24 * time.Hour
-	// maxHoldOutage bounds how late an outage can make a scheduled job.
-	maxHoldOutage = 5 * time.Minute
 
 	holdWaitHelp = "waits for no holder, but without -n it waits for the cluster, also to release: for half this time, " +
 		"from 10s to 5m"
@@ -21,8 +20,7 @@ const (
 // checkMinHold checks the flag for client.Client.Hold, and completes the options.
 //
 // A job with a minimum hold waits for no holder, because it would then run twice. It does wait for the cluster, or a
-// short outage would cancel it on all hosts. Half the hold leaves the other half for hosts that start late, so that even
-// a grant at the end of the wait falls into the hold of a run on another host.
+// short outage would cancel it on all hosts.
 func (o *lockOptions) checkMinHold(flags *pflag.FlagSet, name string, hold time.Duration) error {
 	switch {
 	case hold < 0 || hold > maxHold:
@@ -31,7 +29,8 @@ func (o *lockOptions) checkMinHold(flags *pflag.FlagSet, name string, hold time.
 		return cli.Usagef("--%s and --wait exclude each other", name)
 	}
 	if flags.Changed(name) && !o.noWait && !o.maxWait.isSet {
-		o.noWait, o.maxOutage = true, min(hold/2, maxHoldOutage)
+		o.noWait, o.maxOutage = true, scheduled.MaxOutage(hold)
+		o.holdFlag = "--" + name
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -39,7 +40,7 @@ func (o *lockOptions) checkRank(names []string) error {
 	case o.rank == 0:
 		return nil
 	case o.noWait:
-		return cli.Usagef("--rank takes a place in the queue, so it excludes --no-wait, --wait 0 and --hold")
+		return cli.Usagef("--rank takes a place in the queue, so it excludes %s", o.noWaitFlag())
 	case len(names) > 1:
 		return cli.Usagef("--rank goes with one lock")
 	case o.heldExit == 0:
@@ -54,6 +55,14 @@ func (o *lockOptions) checkRank(names []string) error {
 func isSupersededByRank(err error) bool {
 	refusal, isRefused := errors.AsType[*client.Error](err)
 	return isRefused && refusal.SupersededBy != nil && refusal.SupersededBy.Rank != 0
+}
+
+// isOutranked reports whether both this run and the one that has replaced it have a rank.
+func (o *runOptions) isOutranked(err error) bool { return o.rank != 0 && isSupersededByRank(err) }
+
+func (o *runOptions) reportOutranked(err error, report func(string)) {
+	report(fmt.Sprintf("rank %d does not run: %s", o.rank, strings.TrimPrefix(err.Error(), "lockd: ")))
+	report("if the newer run was cancelled, start it again; if the numbers have restarted, use lockd clear-rank")
 }
 
 // clearRankCall is a call of lockd clear-rank.

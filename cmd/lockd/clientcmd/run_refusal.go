@@ -4,87 +4,162 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"lockd/api"
 	"lockd/client"
-	"lockd/cmd/lockd/cli"
-	"lockd/internal/supervisor"
+	"lockd/internal/scheduled"
 )
 
-// A scheduled job is refused on most hosts, which is normal and silent with --quiet. But a job that is started again
-// after its failure is refused in the same way, and must not pass for a success. The lock's history tells them apart.
+const (
+	// The locks of a job are read up to maxLockReads times, while a multi-lock is being decided.
+	maxLockReads  = 20
+	lockReadPause = 100 * time.Millisecond
+)
 
-// historyTimeout bounds the time by which the explanation delays a refusal. It outlasts an election.
-const historyTimeout = 10 * time.Second
-
-// closedError is the refusal of a lock that nobody holds, but that the last holder keeps closed.
-type closedError struct {
-	refusal *client.Error
-	name    api.LockName
-	opensAt time.Time
-	last    *api.Hold // nil if readErr is set
-	readErr error
+// explainedRefusal is a refusal with what is known of the run that has caused it.
+type explainedRefusal struct {
+	refusal      error
+	text         string
+	hidesFailure bool // no other run can be relied on to do the job
+	isUncertain  bool // the end of the last run cannot be read
 }
 
-func (e closedError) Unwrap() error { return e.refusal }
+func (e explainedRefusal) Error() string { return e.text }
 
-func (e closedError) Error() string {
-	closedFor := time.Duration(e.refusal.ClosedForMillis) * time.Millisecond
-	opening := fmt.Sprintf("%s opens at %s, in %s",
-		fullName(e.name), formatLocalTime(api.Time{Time: e.opensAt}), formatHeld(closedFor))
-	if e.last == nil {
-		return fmt.Sprintf("%s; cannot read how its last run ended: %v", opening, e.readErr)
-	}
-	return fmt.Sprintf("%q ran at %s for %s (%s); %s",
-		e.last.Owner, formatLocalTime(e.last.AcquiredAt), formatHeld(e.last.Duration()), e.last.DescribeEnd(), opening)
-}
+func (e explainedRefusal) Unwrap() error { return e.refusal }
 
-// followsFailure reports whether the last hold is known to have gone wrong. A release without a status has not.
-func (e closedError) followsFailure() bool {
-	if e.last == nil {
-		return false
-	}
-	return e.last.End != api.HoldReleased || e.last.ExitStatus != nil && !e.last.Succeeded()
-}
+// ignoresLastRun reports whether a refusal is a success even after a run that failed.
+func (o *runOptions) ignoresLastRun() bool { return o.heldExit == 0 && !o.isQuiet }
 
-// explainClosedLock turns the refusal of a closed lock into a closedError. It returns other errors as they are, and
-// also the refusal if the cluster has no record of the last hold.
-func (o *runOptions) explainClosedLock(ctx context.Context, c *client.Client, names []string, err error) error {
-	refusal, isRefused := errors.AsType[*client.Error](err)
-	isClosed := isRefused && errors.Is(refusal, client.ErrHeld) && len(refusal.Holders) == 0 && refusal.ClosedForMillis > 0
-	isSilent := o.heldExit == 0 && !o.isQuiet
-	if !isClosed || isSilent || o.anyOne { // with --any, the last holds are those of unrelated jobs
+// explainRefusal turns a refusal into an explainedRefusal, if there is more to say than who holds the lock. It returns
+// other errors as they are.
+func (o *runOptions) explainRefusal(ctx context.Context, c *client.Client, names []string, err error) error {
+	refusal, isProblem := errors.AsType[*client.Error](err)
+	isHeld := isProblem && errors.Is(refusal, client.ErrHeld)
+	if !isHeld || o.ignoresLastRun() || o.anyOne { // with --any, the holders are unrelated jobs
 		return err
 	}
-	closed := closedError{refusal: refusal, opensAt: time.Now().Add(time.Duration(refusal.ClosedForMillis) * time.Millisecond)}
-	closed.name, _ = client.ParseName(names[0]) // it was checked
-	if len(refusal.BlockedBy) > 0 {
-		closed.name = refusal.BlockedBy[0].LockName
-	}
-	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, scheduled.ReadTimeout)
 	defer cancel()
-	var history api.LockHistory
-	closed.readErr = c.Do(ctx, client.Request{Lock: closed.name, Path: "/history"}, &history)
-	if lacksHistory(closed.readErr) || closed.readErr == nil && len(history.Holds) == 0 {
+	locks := refusedLocks(refusal, names)
+	var doubt error
+	if o.isQuiet && o.hold > 0 {
+		locks, doubt = checkAllTaken(ctx, c, names, locks)
+	}
+	finding := worstFinding(ctx, c, locks)
+	hasFailed := finding.Verdict == scheduled.Failed || finding.Verdict == scheduled.Silent
+	if doubt != nil && !hasFailed {
+		text := fmt.Sprintf("%s: %v; the job may be running on no host, because %v",
+			fullName(refusedName(refusal, names)), refusal, doubt)
+		return explainedRefusal{refusal: refusal, text: text, hidesFailure: true}
+	}
+	if finding.Verdict == scheduled.Busy {
 		return err
 	}
-	if closed.readErr == nil {
-		closed.last = &history.Holds[0]
+	return explainedRefusal{
+		refusal: refusal, text: finding.Describe(formatHeld),
+		hidesFailure: hasFailed, isUncertain: finding.Verdict == scheduled.Unknown,
 	}
-	return closed
 }
 
-// refusalError returns the error of a run that did not get its locks. Even a silent run reports what would otherwise
-// keep its command from running unnoticed.
-func (o *runOptions) refusalError(err error, report func(string)) error {
-	closed, isClosed := errors.AsType[closedError](err)
-	if o.isQuiet && isClosed && closed.followsFailure() {
-		return cli.StatusError{Status: exitAfterFailure, Err: err}
+// refusedName returns the lock that the refusal's own fields describe.
+func refusedName(refusal *client.Error, names []string) api.LockName {
+	if len(refusal.BlockedBy) > 0 {
+		return refusal.BlockedBy[0].LockName
 	}
-	isMistake := errors.Is(err, errNotBorrowable) && !errors.Is(err, supervisor.ErrBorrowed) // it recurs every time
-	if isSilent := o.isQuiet || o.heldExit == 0; isSilent && (isMistake || closed.readErr != nil) {
-		report(err.Error())
+	name, _ := client.ParseName(names[0]) // it was checked
+	return name
+}
+
+// refusedLocks returns the locks as far as a refusal shows them.
+func refusedLocks(refusal *client.Error, names []string) []api.LockState {
+	locks := []api.LockState{{
+		LockName: refusedName(refusal, names),
+		Holders:  refusal.Holders, Reserved: refusal.Reserved, ClosedForMillis: refusal.ClosedForMillis,
+	}}
+	for _, other := range refusal.BlockedBy {
+		if other.LockName != locks[0].LockName {
+			locks = append(locks, api.LockState{LockName: other.LockName, Holders: other.Holders})
+		}
 	}
-	return o.lockError(err, exitRunFailed)
+	return locks
+}
+
+// checkAllTaken returns the best view of a job's locks, and an error unless each is held, reserved or closed. Another
+// run of the job would have them all. If one is free, something else is in the way, and refuses every host alike.
+func checkAllTaken(
+	ctx context.Context, c *client.Client, names []string, refused []api.LockState,
+) ([]api.LockState, error) {
+	if len(names) == 1 && !isFreeLock(refused[0]) {
+		return refused, nil
+	}
+	locks, err := readSettledLocks(ctx, c, names) // a refusal may leave out the locks of other groups
+	if err != nil {
+		return refused, err
+	}
+	if i := slices.IndexFunc(locks, isFreeLock); i >= 0 {
+		return locks, fmt.Errorf("no run has %s", fullName(locks[i].LockName))
+	}
+	return locks, nil
+}
+
+func isFreeLock(l api.LockState) bool {
+	return len(l.Holders) == 0 && !l.Reserved && l.ClosedForMillis <= 0
+}
+
+// readSettledLocks reads locks that other hosts may be acquiring at this moment. A reservation can belong to a host
+// that is about to be refused too, so it is given time to be decided. A free lock is read twice, because another host
+// may have got all locks between the read of one and that of the next.
+func readSettledLocks(ctx context.Context, c *client.Client, names []string) ([]api.LockState, error) {
+	wasDecided := false
+	for reads := 1; ; reads++ {
+		locks, err := readNamedLocks(ctx, c, names)
+		if err != nil {
+			return nil, err
+		}
+		isDecided := !slices.ContainsFunc(locks, func(l api.LockState) bool { return l.Reserved })
+		isSettled := isDecided && (wasDecided || !slices.ContainsFunc(locks, isFreeLock))
+		if isSettled || reads == maxLockReads {
+			return locks, nil
+		}
+		wasDecided = isDecided
+		select {
+		case <-ctx.Done():
+			return locks, nil
+		case <-time.After(lockReadPause):
+		}
+	}
+}
+
+func readNamedLocks(ctx context.Context, c *client.Client, names []string) ([]api.LockState, error) {
+	locks := make([]api.LockState, len(names))
+	for i, text := range names {
+		name, _ := client.ParseName(text) // it was checked
+		if err := c.Do(ctx, client.Request{Lock: name}, &locks[i]); err != nil {
+			return nil, fmt.Errorf("%s cannot be read: %w", fullName(name), err)
+		}
+	}
+	return locks, nil
+}
+
+// worstFinding judges each lock, and returns the first of the most serious findings.
+func worstFinding(ctx context.Context, c *client.Client, locks []api.LockState) scheduled.Finding {
+	readHolds := func(ctx context.Context, name api.LockName) ([]api.Hold, error) {
+		var history api.LockHistory
+		err := c.Do(ctx, client.Request{Lock: name, Path: "/history"}, &history)
+		if lacksHistory(err) {
+			return nil, nil
+		}
+		return history.Holds, err
+	}
+	var worst scheduled.Finding
+	for _, l := range locks {
+		lock := scheduled.Lock{Name: l.LockName, Holders: l.Holders, ClosedForMillis: l.ClosedForMillis}
+		if finding := scheduled.Judge(ctx, lock, readHolds); finding.Verdict > worst.Verdict {
+			worst = finding
+		}
+	}
+	return worst
 }
