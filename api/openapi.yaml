@@ -2129,7 +2129,7 @@ components:
         repeated: {$ref: "#/components/schemas/Repeated"}
     Repeated: {type: boolean, const: true, description: "This request made no new grant: the lease had the locks already, or the Idempotency-Key was used before. Absent otherwise."}
     ReleaseDelay: {$ref: "#/components/schemas/Duration", description: "At most 24h. How long the lock stays closed to others after its release; of a `shared` or `permit` lock only the released part stays taken."}
-    ExitStatus: {type: integer, format: int64, minimum: 0, maximum: 255, description: "How the holder's work ended; 0 is a success. Like `reason`, it is no part of an Idempotency-Key's request: a retry may differ, and the first report counts."}
+    ExitStatus: {type: integer, format: int64, description: "How the holder's work ended; 0 is a success. Anything but a number from 0 to 255 is recorded as 255. Like `reason`, it is no part of an Idempotency-Key's request: a retry may differ, and the first report counts."}
     ReportReason: {type: string, description: "A holder's words about the end of its work, for everybody who may read the lock. The text is cut to 256 bytes, and control characters, invalid UTF-8 and lockd's secrets are replaced."}
     LockHistory:
       type: object

@@ -88,7 +88,6 @@ func TestReportIsInTheBodyOrInTheQuery(t *testing.T) {
 
 		grant := f.post(acquirePath, "")
 		for query, field := range map[string]string{
-			"exit_status=256": "exit_status", "exit_status=-9": "exit_status", "exit_status=": "exit_status",
 			"exit_status=0": "exit_status", "reason=b": "reason", "lock_delay=2m": "lock_delay",
 			"lock_delay=60": "lock_delay", "status=1": "status",
 		} {
@@ -98,6 +97,38 @@ func TestReportIsInTheBodyOrInTheQuery(t *testing.T) {
 		f.post(nightlyPath+"/release?lock_delay=1m", grant)
 		if lock := f.call("GET", nightlyPath, "").text; !strings.Contains(lock, "closed_for_ms") {
 			t.Errorf("the lock is not closed: %s", lock)
+		}
+	})
+}
+
+func TestOddExitStatusReleasesWithAFailure(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		for _, route := range []string{nightlyPath + "/release", multiRelease} {
+			for _, status := range []string{"-9", "256", "3221225477", "1e30", "0.5", "false", `""`, `"None"`} {
+				f.post(route+"?reason=query&exit_status="+strings.Trim(status, `"`), f.post(acquirePath, ""))
+				f.wantLastReport(nightlyPath, 255, "query")
+				f.post(route, `{"reason":"body","exit_status":`+status+","+f.post(acquirePath, "")[1:])
+				f.wantLastReport(nightlyPath, 255, "body")
+			}
+		}
+	})
+}
+
+func TestRefusalShowsASilentHolder(t *testing.T) {
+	onOpenNode(t, func(t *testing.T, f *rateFixture) {
+		secret := f.call("POST", acquirePath, `{"ttl":"1h"}`).header.Get("Lockd-Lease")
+		f.post("/v1/leases/"+secret+"/keepalive", `{"ttl":"30s"}`)
+		for _, wantSilent := range []bool{false, true} {
+			time.Sleep(20 * time.Second)
+			for _, body := range []string{f.call("POST", acquirePath, "").text, f.call("GET", nightlyPath, "").text} {
+				var lock api.BlockingLock
+				if err := json.Unmarshal([]byte(body), &lock); err != nil {
+					t.Fatal(err)
+				}
+				if h := lock.Holders[0]; h.TTLMillis != 30_000 || h.IsSilent() != wantSilent {
+					t.Errorf("got %s, want a TTL of 30s and silence: %v", body, wantSilent)
+				}
+			}
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
+	"lockd/internal/literal"
 	"lockd/internal/redact"
 	"lockd/lease"
 	"lockd/lease/leasepb"
@@ -40,7 +41,7 @@ func (o *releaseOptions) addQuery(r *http.Request) error {
 		q.note(setOnce("lock_delay", &o.LockDelay, releaseDelay(delay)))
 	}
 	if q.Has("exit_status") {
-		q.note(setOnce("exit_status", &o.ExitStatus, exitStatus(q.number("exit_status", 0, math.MaxUint8, 0))))
+		q.note(setOnce("exit_status", &o.ExitStatus, repairExitStatus(q.Get("exit_status"))))
 	}
 	if q.Has("reason") {
 		q.note(setOnce("reason", &o.Reason, repairReport(q.Get("reason"))))
@@ -88,9 +89,19 @@ func (n *exitStatus) parse(digits jsontext.Value) error {
 	if digits.Kind() == '"' {
 		digits = unquote(digits)
 	}
-	parsed, err := parseUint("", string(digits), 0, math.MaxUint8)
-	*n = exitStatus(parsed)
-	return err
+	*n = repairExitStatus(string(digits))
+	return nil
+}
+
+// repairExitStatus returns 255 for anything but a number from 0 to 255, as the clients do. Python reports a killed
+// child as -9, system(3) returns 256 for status 1, and a script's variable can be empty. None of these may pass for a
+// success, and a refusal would leave the lock held.
+func repairExitStatus(text string) exitStatus {
+	status, ok := literal.ParseWhole(strings.TrimSpace(text))
+	if !ok || status > math.MaxUint8 {
+		return math.MaxUint8
+	}
+	return exitStatus(status)
 }
 
 // reportText is the reason in a holder's report. It is often the last line of a job's output, which nobody has checked.
