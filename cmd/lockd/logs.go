@@ -16,12 +16,21 @@ import (
 func newLogger(c Config, out io.Writer, dropped func()) (zerolog.Logger, *cli.LogWriter) {
 	sink := printable.Writer(out)
 	if c.LogFormat == "console" || (c.LogFormat == "auto" && cli.IsANSITerminal(out)) {
-		sink = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: escapeConsoleFields}
+		sink = zerolog.ConsoleWriter{Out: out, TimeFormat: time.TimeOnly, FormatPrepare: prepareConsoleFields}
 	}
 	w := cli.NewLogWriter(sink, dropped, reportDropped)
 	level, _ := zerolog.ParseLevel(c.LogLevel) // Validate has checked it
 	logger := zerolog.New(w).Level(level).With().Timestamp().Str("node", c.Name).Logger()
 	return logger, w
+}
+
+// prepareConsoleFields completes and escapes a line for a ConsoleWriter. Audit lines have no level, so that no
+// --log-level hides them, and the writer would print "???" in its place.
+func prepareConsoleFields(fields map[string]any) error {
+	if fields[zerolog.LevelFieldName] == nil {
+		fields[zerolog.LevelFieldName] = zerolog.LevelInfoValue
+	}
+	return escapeConsoleFields(fields)
 }
 
 // escapeConsoleFields escapes what a ConsoleWriter prints unquoted: the message, and objects and arrays. Its output

@@ -38,6 +38,18 @@ func TestConsoleLogLinesAreReadable(t *testing.T) {
 	}
 }
 
+func TestConsoleShowsALevelForAuditLines(t *testing.T) {
+	var out bytes.Buffer
+	c := defaultConfig()
+	c.LogFormat, c.LogLevel = "console", "error"
+	logger, w := newLogger(c, &out, func() {})
+	logger.Log().Msg("audit")
+	w.Close()
+	if text := out.String(); !strings.Contains(text, "INF") || !strings.Contains(text, "audit") {
+		t.Errorf("%q", text)
+	}
+}
+
 // A blocked pipe must not block the goroutines that write log lines. Dropped lines are
 // counted, and reported when the pipe is read again.
 func TestBlockedLogPipeDoesNotBlockLogging(t *testing.T) {
