@@ -260,4 +260,11 @@ func (n *Node) ServedCertificate() (tls.Certificate, error) {
 	return tls.Certificate{}, errNoServedCertificate
 }
 
+// awaitsCertificate reports whether the node needs a certificate of the cluster's CA, and has not yet passed one to
+// CertificateConfig.OnChange.
+func (n *Node) awaitsCertificate(t *routing.Topology) bool {
+	needsOne := n.cfg.RequireTLS && len(t.Authorities) > 0 && !n.Certificates().ProveNames()
+	return needsOne && !n.certificateKeeper.isReady.Load()
+}
+
 var errNoServedCertificate = errors.New("this node has no certificate for clients yet")

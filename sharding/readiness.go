@@ -77,6 +77,8 @@ func (n *Node) NotReadyGroups() []api.GroupNotReady {
 		add(routing.SystemGroup, n.noClusterError().Reason)
 	} else if reason := n.founder.Refusal(); reason != "" {
 		add(routing.SystemGroup, reason)
+	} else if n.awaitsCertificate(t) {
+		add(routing.SystemGroup, errNoServedCertificate.Error())
 	}
 	isDiskStalled := n.raftNode.IsDiskStalled()
 	view := n.raftNode.Transport().Links()

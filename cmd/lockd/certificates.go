@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,11 +11,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 	"unicode"
 
 	"lockd/cmd/lockd/datadir"
 	"lockd/consensus/transport"
 	"lockd/metrics"
+	"lockd/sharding"
 
 	"github.com/rs/zerolog"
 )
@@ -57,6 +60,33 @@ func observeCertificate(c Config, logger zerolog.Logger, m *metrics.Metrics) fun
 			m.AddCertificate("peer", issued.ExpiresAt)
 			m.AddCertificate("ca", issued.AuthorityExpiresAt)
 		})
+	}
+}
+
+// certificatePatience bounds awaitServedCertificate. A node that has a new host name can need its peers for a new
+// certificate, and they may be started only after this node has reported that it is ready.
+const certificatePatience = 30 * time.Second
+
+// awaitServedCertificate waits until clients can connect to a node that has a certificate of the cluster's CA, and
+// ca.pem is written. The first node of a cluster has neither until it has created the CA. One of several founders does
+// not wait, because it depends on the others.
+func awaitServedCertificate(ctx context.Context, failed <-chan struct{}, c Config, node *sharding.Node) {
+	if !c.servesIssuedCertificate() || len(c.Cluster.Nodes) > 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, certificatePatience)
+	defer cancel()
+	for {
+		if _, err := node.ServedCertificate(); err == nil {
+			return
+		}
+		select {
+		case <-time.After(readyPollInterval):
+		case <-failed:
+			return
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -163,7 +163,10 @@ func serveNode(ctx context.Context, c Config, stdout, stderr io.Writer) error {
 			fatal(err)
 		}
 	}()
-	notifySystemd(daemon.SdNotifyReady, logger)
+	awaitServedCertificate(ctx, failure.Done(), c, node)
+	if failure.Err() == nil {
+		notifySystemd(daemon.SdNotifyReady, logger)
+	}
 	background.Go(func() { announceNode(ctx, stdout, c, c.restURL(localAddress(rest.Addr().String())), node) })
 
 	select {

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -105,23 +106,44 @@ func TestNodeKeepsItsLocksOverARestart(t *testing.T) {
 	}
 }
 
-// A node that cannot join stops at the first signal, like any other.
-func TestNodeTellsSystemdItsState(t *testing.T) {
+// listenAsSystemd returns a function that waits for the next notification of a node.
+func listenAsSystemd(t *testing.T) (next func() string) {
 	socket := filepath.Join(testenv.ShortTempDir(t), "notify")
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer manager.Close()
+	t.Cleanup(func() { manager.Close() })
 	t.Setenv("NOTIFY_SOCKET", socket)
-	next := func() string {
+	return func() string {
 		message := make([]byte, 64)
 		n, err := manager.Read(message)
 		if err != nil {
-			t.Fatal(err)
+			return err.Error()
 		}
 		return string(message[:n])
 	}
+}
+
+func TestFirstNodeWritesItsFilesBeforeItIsReady(t *testing.T) {
+	next, dir := listenAsSystemd(t), t.TempDir()
+	checkFiles := func(moment string) {
+		for _, name := range []string{"ca.pem", "admin.token"} {
+			if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+				t.Errorf("after %s: %v", moment, err)
+			}
+		}
+	}
+	var systemd sync.WaitGroup
+	systemd.Go(func() { checkFiles(next()) })
+	node := start(t, io.Discard, "--data-dir", dir, "--secure")
+	defer node.stop()
+	checkFiles("the example request")
+	systemd.Wait()
+}
+
+func TestNodeTellsSystemdItsState(t *testing.T) {
+	next := listenAsSystemd(t)
 	node := start(t, io.Discard, "--data-dir", t.TempDir())
 	if got := next(); got != "READY=1" {
 		t.Errorf("a node that serves says %q", got)
@@ -132,6 +154,7 @@ func TestNodeTellsSystemdItsState(t *testing.T) {
 	}
 }
 
+// A node that cannot join stops at the first signal, like any other.
 func TestNodeThatCannotJoinStops(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
