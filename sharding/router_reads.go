@@ -76,13 +76,6 @@ func readStaleLock(ctx context.Context, g *consensus.Group, read api.LockRead) (
 
 // ReadHistory implements the HistoryService of the REST API.
 func (r *Router) ReadHistory(ctx context.Context, namespace, lock string) (*leasepb.LockHistory, error) {
-	topology, err := r.awaitTopology(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if topology.ClusterFormat < lease.HistoryFormat { // nothing is recorded yet, and the leader may not know the query
-		return &leasepb.LockHistory{}, nil
-	}
 	q := &shardpb.HistoryQuery{Namespace: namespace, Lock: lock}
 	return queryNamespace[*leasepb.LockHistory](ctx, r, namespace, q)
 }

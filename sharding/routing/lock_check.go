@@ -97,8 +97,7 @@ func checkedLocks(checks []*lease.LockCheck) (locks []*leasepb.ReleaseRef) {
 	return locks
 }
 
-// decideChecks stores what a leader has found. An older leader renews a lease without returning any holdings, and the
-// checks must then stay open.
+// decideChecks stores what a leader has found. The checks stay open unless the response has a holding for each.
 func decideChecks(checks []*lease.LockCheck, holdings []shardpb.Holding) {
 	if len(holdings) != len(checks) {
 		return

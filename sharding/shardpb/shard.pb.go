@@ -541,7 +541,7 @@ type Request struct {
 	//	*Request_HeldLocks
 	//	*Request_History
 	Ask isRequest_Ask `protobuf_oneof:"ask"`
-	// With renew: KeepaliveQuery.locks. An older leader ignores them, and returns no holdings. Since format 9.
+	// With renew: KeepaliveQuery.locks. Since format 9.
 	RenewedLocks  []*leasepb.ReleaseRef `protobuf:"bytes,38,rep,name=renewed_locks,json=renewedLocks,proto3" json:"renewed_locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

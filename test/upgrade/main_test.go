@@ -42,6 +42,8 @@ var (
 	versions = []version{v010, format2, format3, v020, format5, v030, v040, v050, v060}
 	// previous is the only version that can be upgraded node by node.
 	previous = versions[len(versions)-1]
+	// beforePrevious is the newest version that is too old for that.
+	beforePrevious = versions[len(versions)-2]
 )
 
 // accessFormat is the first format with access tokens and rules.

@@ -155,7 +155,7 @@ func testTooOld(t *testing.T, v version) {
 // In a secured cluster, a node needs its stored certificate to query its peers. A refused join spares its invitation.
 func TestSecuredClusterIsTooOld(t *testing.T) {
 	t.Parallel()
-	old := v040.binary(t)
+	old := beforePrevious.binary(t)
 	c, h := newCluster(t, 1, "--groups", "2", "--secure"), newHistory()
 	c.start(old, c.Nodes...)
 	h.writeAccess(c)
@@ -181,7 +181,7 @@ func TestSecuredClusterIsTooOld(t *testing.T) {
 // although it has the majority of a data group.
 func TestOldPeersReturnAfterTheStart(t *testing.T) {
 	t.Parallel()
-	old := v040.binary(t)
+	old := beforePrevious.binary(t)
 	c, h := newCluster(t, 3, "--groups", "3", "--replicas", "1"), newHistory()
 	c.start(old, c.Nodes...)
 	h.write(c, "")
@@ -195,7 +195,7 @@ func TestOldPeersReturnAfterTheStart(t *testing.T) {
 	}
 	requireExit(c, early, formats.UpgradeAdvice)
 	c.start(old, early)
-	c.awaitFormat(v040.format)
+	c.awaitFormat(beforePrevious.format)
 	h.requireWhole(c, want)
 }
 
@@ -204,7 +204,7 @@ func TestUpgradeThroughThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	between, current := previous.binary(t), proc.BuildBinary(t)
 	c, h := newCluster(t, 3, "--groups", "2"), newHistory()
-	c.start(v040.binary(t), c.Nodes...)
+	c.start(beforePrevious.binary(t), c.Nodes...)
 	h.write(c, "first-")
 	refused, last := c.Nodes[1], c.Nodes[2]
 	for _, n := range c.OtherNodes(last) {
@@ -230,12 +230,12 @@ func TestUpgradeThroughThePreviousRelease(t *testing.T) {
 // its peers: from their refusal, or with the previous release from their log.
 func TestLateFounderOfOldCluster(t *testing.T) {
 	t.Parallel()
-	for _, v := range []version{v040, previous} {
+	for _, v := range []version{beforePrevious, previous} {
 		t.Run(v.name, func(t *testing.T) {
 			t.Parallel()
 			c, h := newCluster(t, 3, "--groups", "2"), newHistory()
 			late := c.Nodes[2]
-			c.start(v040.binary(t), c.OtherNodes(late)...)
+			c.start(beforePrevious.binary(t), c.OtherNodes(late)...)
 			writer{c, h, ""}.writeSuccessions()
 			want := h.acknowledged(c)
 			c.stop(syscall.SIGTERM, c.running()...)
