@@ -34,7 +34,7 @@ func TestRunInScripts(t *testing.T) {
 		"the lock is taken away": {`lockd run --ttl 12s $a -- sh -c 'lockd take --reason test $a >/dev/null
 			exec sleep 600' 2>log; echo $?; cat log >&2
 			grep -c "$a: .*was taken away, or released by another process$" log`,
-			"124 2", "to end: the lock was taken away"},
+			"124 2", "was taken away, or released"},
 		"an empty address": {`lockd run --addr "" $a -- printenv LOCKD_ADDR | grep -cF $LOCKD_ADDR`, "1", "is empty"},
 		"a script without #!": {`echo 'echo "$1"' >old; printf '\177ELF\0\n' >binary; chmod +x old binary
 			lockd run $a -- ./old 1; PATH=.:$PATH lockd run $a -- old 2; lockd run $a -- ./binary; echo $?`,
