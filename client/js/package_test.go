@@ -17,6 +17,7 @@ const pagePrelude = `
 const createReport = async () => "report";
 const save = (report, token) => console.log("saved", report, token);
 const cleanUp = () => console.log("cleaned up");
+const sendInvoices = () => console.log("invoiced");
 const connectTo = (address) => {
   if (address) {
     console.log("following", address);
@@ -77,7 +78,7 @@ git -C repository -c user.name=test -c user.email=test@example.com -c commit.gpg
 		write("page.mjs", examples)
 		const leader = "the leader is page.mjs on "
 		got := run(t, shell.Dir, env, "node", "page.mjs")
-		if want := "saved report 1\ncleaned up\ncleaned up\n" + leader; !strings.HasPrefix(got, want) {
+		if want := "saved report 1\ncleaned up\ncleaned up\ninvoiced\n" + leader; !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want the prefix %q", got, want)
 		}
 		if !strings.HasSuffix(got, "following 10.0.0.8:9000\n") {
@@ -96,7 +97,8 @@ new required.Client().request("installed/lock", async (lock) => {
   const imported = await import("lockd");
   console.log(lock.name, Object.keys(required).filter((name) => imported[name] === required[name]).join());
 });`)
-		want := "installed/lock Client,LockdError,LockHeldError,LockLostError,SupersededError,ClientClosedError\n"
+		want := "installed/lock Client,LockdError,LockHeldError,LockLostError,JobBlockedError," +
+			"SupersededError,ClientClosedError\n"
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

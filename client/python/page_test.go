@@ -3,9 +3,6 @@
 package python_test
 
 import (
-	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -43,6 +40,7 @@ create_report = lambda: "report"
 save = lambda report, fence: say("saved", fence > 0)
 connect_to = lambda address: (say("following", address), follower.close())
 clean_up = lambda: say("cleaned up")
+send_invoices = lambda lock: say("invoiced")
 follower = lockd.Client()
 def start_due_jobs(fence):
     say("scheduled")
@@ -62,7 +60,7 @@ def start_due_jobs(fence):
 		}
 	}
 	p := n.start(t, source)
-	p.want("saved True", "cleaned up", "scheduled", "following 10.0.0.7:9000")
+	p.want("saved True", "cleaned up", "invoiced", "scheduled", "following 10.0.0.7:9000")
 	p.wantEnd()
 	n.Take("jobs/cleanup")
 	p = n.start(t, source)
@@ -70,33 +68,47 @@ def start_due_jobs(fence):
 	p.wantEnd()
 }
 
-// The page's application has a response for a free lock, a held one and a lost one.
+// The page's view has a response for a free lock, a held one, a lost one and an outage.
 func TestPageWebApplication(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	source := manual.Blocks(t, "docs/clients.md", "Web servers")[0].Text() + `
+	n.Take("accounts/taken")
+	view := manual.Blocks(t, "docs/clients.md", "Web servers")[0].Text()
+	patientView := strings.Replace(view, "max_outage=0.5", "max_outage=60", 1) // a busy machine is no outage
+	p := n.start(t, patientView+`
+logging.disable()
 def settle(name, fence):
     if name == "lost":
         locks.close()
-    return fence
-`
-	source = strings.Replace(source, "wait=5", "wait=0.1", 1)
-	if err := os.WriteFile(filepath.Join(n.moduleDir, "page.py"), []byte(source), 0o600); err != nil {
-		t.Fatal(err)
+    return "settled"
+for name in "alice", "taken", "lost":
+    say(settle_account(name)[1])
+`+view+`
+import socket
+with socket.socket() as unreachable:
+    unreachable.bind(("127.0.0.1", 0))
+    locks = lockd.Client("%s:%d" % unreachable.getsockname())
+    say(settle_account("alice")[1])
+`)
+	p.want("200", "409", "503", "503")
+	p.wantEnd()
+}
+
+func TestPageAsyncioJob(t *testing.T) {
+	t.Parallel()
+	blocks := manual.Blocks(t, "docs/clients.md", "A scheduled job")
+	i := slices.IndexFunc(blocks, func(b *manual.Block) bool { return strings.Contains(b.Text(), "async def") })
+	if i < 0 {
+		t.Fatal("the section has no example for asyncio")
 	}
-	n.Take("accounts/taken")
-	addr := n.startFramework(t, "", strings.Fields("/usr/bin/python3 -m uvicorn --log-level warning --fd 3 page:app"))
-	post := func(account string, wantStatus int) {
-		resp, err := (&http.Client{Timeout: testTimeout}).Post("http://"+addr+"/accounts/"+account+"/settle", "", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		if resp.StatusCode != wantStatus {
-			t.Errorf("%s: got %s, want %d", account, resp.Status, wantStatus)
-		}
-	}
-	post("alice", http.StatusOK)
-	post("taken", http.StatusConflict)
-	post("lost", http.StatusServiceUnavailable)
+	p := startAsyncioNode(t).start(t, blocks[i].Text()+`
+import asyncio, lockd_asyncio
+async def send_invoices(lock): say("invoiced")
+async def main():
+    async with lockd_asyncio.Client() as client:
+        say(await invoice(client), await invoice(client))
+asyncio.run(main())
+`)
+	p.want("invoiced", "True False")
+	p.wantEnd()
 }

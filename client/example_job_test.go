@@ -1,0 +1,29 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"lockd/client"
+)
+
+// Three replicas start a job, and one runs it.
+func ExampleClient_RunJob_replicas() {
+	c := client.New()
+	defer c.Close()
+	ctx := context.Background()
+	sendInvoices := func(context.Context, uint64) error {
+		fmt.Println("sent")
+		return nil
+	}
+	for range 3 {
+		ran, err := c.RunJob(ctx, client.JobOptions{Hold: time.Hour}, "cron/billing", sendInvoices)
+		fmt.Println(ran, err)
+	}
+	// Output:
+	// sent
+	// true <nil>
+	// false <nil>
+	// false <nil>
+}
