@@ -47,7 +47,8 @@ func FromWatchdog() (*Supervisor, error) {
 	}
 	s := &Supervisor{
 		group: group, permission: permission, sharedFile: sharedFile,
-		ignoresTTOU: isIgnored(syscall.SIGTTOU), signals: make(chan forwardedSignal), ownSIGTERM: make(chan os.Signal, 1),
+		ignoresTTOU: isIgnored(syscall.SIGTTOU), signals: make(chan forwardedSignal),
+		ownSIGTERM: make(chan os.Signal, 1),
 	}
 	// The signals are for the watchdog, which forwards them. SIGABRT still shows where this process hangs.
 	isAbort := func(s os.Signal) bool { return s == syscall.SIGABRT }
