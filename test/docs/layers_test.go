@@ -21,7 +21,7 @@ var layers = [][]string{
 	{"httpapi/guard", "httpapi/internal/reopen", "httpapi/internal/waitscan", "internal/hostleases", "sharding/ring"},
 	{"client", "cmd/lockd/cli", "consensus", "internal/capacity", "internal/oidc", "metrics"},
 	{"consensus/transport"},
-	{"internal/cmdline", "internal/founding", "httpapi/internal/leasemakers"},
+	{"internal/cmdline", "internal/founding", "internal/scheduled", "httpapi/internal/leasemakers"},
 	{"consensus/storage"},
 	{
 		"api", "client/fence", "client/python", "cmd/lockd/datadir", "internal/access", "internal/audit",
